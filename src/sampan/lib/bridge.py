@@ -2,18 +2,15 @@
 
 `produced` runs a blocking writer (a tar being written) in a thread and gives its bytes to async
 code; `consumed` runs a blocking reader (an extractor) in a thread and feeds it from async code.
-Each stream has a thread of its own: it may wait for its client as long as that likes.
-A source that can be lent (`Lendable`: a request's body) is read by the thread without the loop.
+Each stream has a thread of its own, so a slow client delays nobody else.
 When one side goes away the other one gets `BrokenPipeError` (writer) or sees the failure (reader).
 """
 
 import asyncio
-import queue
 import threading
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from concurrent.futures import CancelledError, Future
-from typing import Protocol, TypeVar, runtime_checkable
+from typing import Protocol, TypeVar
 
 from sampan.errors import Cancelled
 from sampan.lib.workers import Workers
@@ -22,7 +19,7 @@ Result = TypeVar("Result")
 
 CHUNK_BYTES = 256 * 1024
 OWN_PIECE_BYTES = 32 * 1024  # worth sending without a copy
-CHUNKS = 8  # in flight to the loop
+CHUNKS = 2  # on the way to the loop, at most
 HELD_BYTES = 4 << 20  # on the way to a thread, at most
 
 
@@ -34,121 +31,69 @@ class Readable(Protocol):
     def read(self, size: int, /) -> bytes: ...
 
 
-class Lent(Readable, Protocol):
-    """`read` is for one thread, the rest for the event loop."""
-
-    @property
-    def failure(self) -> BaseException | None:
-        """Why the stream broke off."""
-        ...
-
-    def stop(self, failure: BaseException) -> None:
-        """Make a reader that waits, or reads on, raise `failure`."""
-        ...
-
-    def close(self) -> None:
-        """Nobody reads any more. Idempotent."""
-        ...
-
-
-@runtime_checkable
-class Lendable(Protocol):
-    def lend(self) -> Lent | None:
-        """The whole stream, before any of it was read; None if it can't be had so."""
-        ...
-
-
 class Outlet(Protocol):
-    """Where a thread can write without the event loop, once that has opened it."""
+    """A destination that a thread can write to without the event loop."""
 
-    async def open(self, first: bytes) -> bool:
-        """Send `first`; False, and nothing is sent, where there is no such way."""
-        ...
+    async def open(self) -> bool:
+        """Prepare for `write`; return False if the bytes must go through the loop after all."""
 
-    def write(self, pieces: "list[bytes | memoryview]") -> None:
-        """In the thread: waits until they are sent. Raises ConnectionError."""
-        ...
+    def write(self, pieces: list[bytes | memoryview]) -> None:
+        """Send the pieces, blocking the calling thread. Raises ConnectionError."""
 
-    def stop(self, failure: BaseException) -> None:
-        """Make a writer that waits raise `failure`."""
-        ...
+    def interrupt(self) -> None:
+        """Break the open outlet, so that a waiting `write` fails."""
 
     def close(self) -> None:
-        """Nobody writes any more. Idempotent."""
-        ...
+        """Release the open outlet after the last `write`."""
 
 
 class _Outgoing:
     """The thread's end of `produced`: collects small writes, waits while the reader is behind."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, outlet: Outlet | None) -> None:
-        self._loop = loop
-        self._outlet = outlet
-        self._opening: Future[bool] | None = None
-        self._is_open = False
+    def __init__(self, *, has_outlet: bool) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._asks_for_outlet = has_outlet
         self._buffer = bytearray()
-        self._room = queue.Queue[None](CHUNKS)
-        self.chunks: asyncio.Queue[bytes | None] = asyncio.Queue()
-        self._closed = False
+        self.chunks: asyncio.Queue[bytes | None] = asyncio.Queue()  # b"" asks for the outlet
+        self.room = threading.Semaphore(CHUNKS)
+        self.answered = threading.Event()  # the outlet is open, or won't be
+        self.outlet: Outlet | None = None
+        self.is_abandoned = False
 
     def write(self, data: bytes | memoryview, /) -> int:
-        if self._is_open and len(data) >= OWN_PIECE_BYTES:
-            self._send(data)
-            return len(data)
-        self._buffer += data
-        if len(self._buffer) >= CHUNK_BYTES:
-            if self._outlet is not None and not self._is_open:
-                self._open(self._outlet)
-            self.flush()
+        if self._asks_for_outlet and len(self._buffer) + len(data) >= CHUNK_BYTES:
+            self._asks_for_outlet = False
+            self._hand_over(b"")
+            self.answered.wait()
+        if self.outlet is not None and len(data) >= OWN_PIECE_BYTES:
+            buffer, self._buffer = self._buffer, bytearray()
+            self.outlet.write([memoryview(buffer), data])
+        else:
+            self._buffer += data
+            if len(self._buffer) >= CHUNK_BYTES:
+                self.flush()
         return len(data)
 
-    def _open(self, outlet: Outlet) -> None:
-        """Now that there is more than a chunk. Raises what the client's leaving raises."""
-        opening = outlet.open(bytes(self._buffer))
-        self._opening = asyncio.run_coroutine_threadsafe(opening, self._loop)
-        if self._closed:
-            self._opening.cancel()
-        try:
-            self._is_open = self._opening.result()
-        except CancelledError:
-            raise BrokenPipeError("the reader has gone") from None
-        if self._is_open:
-            self._buffer = bytearray()
-        else:
-            self._outlet = None
-
-    def _send(self, data: bytes | memoryview) -> None:
-        assert self._outlet is not None
-        buffer, self._buffer = self._buffer, bytearray()
-        self._outlet.write([memoryview(buffer), data])
-
     def flush(self) -> None:
-        if not self._buffer:
-            return
-        if self._is_open:
-            self._send(b"")
-            return
-        while True:
-            if self._closed:
-                raise BrokenPipeError("the reader has gone")
-            try:
-                self._room.put(None, timeout=1)
-                break
-            except queue.Full:
-                continue
-        chunk, self._buffer = bytes(self._buffer), bytearray()
+        buffer, self._buffer = self._buffer, bytearray()
+        if buffer and self.outlet is not None:
+            self.outlet.write([memoryview(buffer)])
+        elif buffer:
+            self._hand_over(bytes(buffer))
+
+    def _hand_over(self, chunk: bytes) -> None:
+        if self.is_abandoned:
+            raise BrokenPipeError("the reader has gone")
+        self.room.acquire()
         self._loop.call_soon_threadsafe(self.chunks.put_nowait, chunk)
 
-    def close(self) -> None:
-        """On the loop, when the reader goes."""
-        self._closed = True
-        if self._opening is not None:
-            self._opening.cancel()
-        if self._outlet is not None:
-            self._outlet.stop(BrokenPipeError("the reader has gone"))
-
-    def taken(self) -> None:
-        self._room.get_nowait()
+    def abandon(self) -> None:
+        """Wake the writer wherever it waits, and make its next write fail."""
+        self.is_abandoned = True
+        self.room.release()
+        self.answered.set()
+        if self.outlet is not None:
+            self.outlet.interrupt()
 
 
 async def produced(
@@ -156,9 +101,9 @@ async def produced(
 ) -> AsyncGenerator[bytes, None]:
     """Run `write(out)` in a thread and yield what it writes; its failure is raised at the end.
 
-    If there are many, and `outlet` can be opened, they go there instead.
+    Output longer than a chunk goes to `outlet` instead, if that can be opened.
     """
-    out = _Outgoing(asyncio.get_running_loop(), outlet)
+    out = _Outgoing(has_outlet=outlet is not None)
 
     def work() -> None:
         write(out)
@@ -168,15 +113,19 @@ async def produced(
     thread.add_done_callback(lambda _: out.chunks.put_nowait(None))
     try:
         while (chunk := await out.chunks.get()) is not None:
-            out.taken()
-            yield chunk
+            out.room.release()
+            if chunk:
+                yield chunk
+            elif outlet is not None:
+                out.outlet = outlet if await outlet.open() else None
+                out.answered.set()
         await thread
     finally:
-        out.close()
         if not thread.done():
+            out.abandon()
             await asyncio.gather(thread, return_exceptions=True)
-        if outlet is not None:
-            outlet.close()
+        if out.outlet is not None:
+            out.outlet.close()
 
 
 class _Incoming:
@@ -244,8 +193,6 @@ async def consumed(source: AsyncIterator[bytes], read: Callable[[Readable], Resu
     and its failure is what is raised: a damaged archive is only how a broken stream looks. When
     cancelled, the reader gets Cancelled, and its end is awaited.
     """
-    if isinstance(source, Lendable) and (lent := source.lend()) is not None:
-        return await _consumed_lent(lent, read)
     incoming = _Incoming()
     failures: list[Exception] = []
 
@@ -283,24 +230,6 @@ async def consumed(source: AsyncIterator[bytes], read: Callable[[Readable], Resu
     finally:
         incoming.abandon()
         await _stop(pumping)
-
-
-async def _consumed_lent(lent: Lent, read: Callable[[Readable], Result]) -> Result:
-    reading = asyncio.ensure_future(Workers(1, "stream").run(read, lent))
-    try:
-        return await asyncio.shield(reading)
-    except asyncio.CancelledError:
-        lent.stop(Cancelled("the stream was cancelled"))
-        await asyncio.wait([reading])
-        if not reading.cancelled():
-            reading.exception()
-        raise
-    except Exception:
-        if lent.failure is not None:
-            raise lent.failure from None
-        raise
-    finally:
-        lent.close()
 
 
 async def _stop(task: asyncio.Task[None]) -> None:

@@ -36,6 +36,7 @@ log = logging.getLogger(__name__)
 
 LONGEST_LINE_BYTES = 1 << 20  # build arguments and filters travel in the query
 SHUTDOWN_S = 5.0  # what calls in flight get; twice when they ignore it
+STALL_LIMIT_S = 3600.0  # for a client that neither reads nor sends
 BACKLOG = 512
 CLIENT_LEFT = 499  # as other servers count those who went before the answer
 
@@ -56,11 +57,20 @@ class _ConnectionServer(web.Server):
     def __init__(self, handler: _Answer) -> None:
         super().__init__(handler, request_factory=_make_request)
         self.hangups = Hangups(asyncio.get_running_loop())
+        self._check_later()
+
+    def _check_later(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(STALL_LIMIT_S / 60, self._check)
+
+    def _check(self) -> None:
+        self._check_later()
+        for connection in cast("list[Connection]", self.connections):
+            connection.check_progress(STALL_LIMIT_S / 60, STALL_LIMIT_S)
 
     def leave_all(self) -> None:
-        for connection in self.connections:
-            if isinstance(connection, Connection):
-                connection.leave()
+        self._timer.cancel()
+        for connection in cast("list[Connection]", self.connections):
+            connection.leave()
 
     def __call__(self) -> Connection:
         return Connection(
@@ -68,6 +78,7 @@ class _ConnectionServer(web.Server):
             hangups=self.hangups,
             loop=asyncio.get_running_loop(),
             access_log=None,
+            keepalive_timeout=STALL_LIMIT_S,
             auto_decompress=False,
             max_line_size=LONGEST_LINE_BYTES,
             max_field_size=LONGEST_LINE_BYTES,
@@ -146,7 +157,6 @@ class ApiServer:
             failure = expected(error, what=f"{request.method} {request.path}")
             log.debug("request refused what=%s %s: %s", request.method, request.path, failure)
             response = error_response(failure)
-        connection.release_body()
         if not response.prepared:
             for name, value in self._headers.items():
                 response.headers[name] = value

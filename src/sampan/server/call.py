@@ -17,7 +17,7 @@ from sampan.oci.platform import Platform, parse_platform
 from sampan.registry import keychain
 from sampan.registry.keychain import Credentials
 from sampan.server.connection import Connection
-from sampan.server.rawbody import SocketBody
+from sampan.server.errors import BodyTooLarge
 from sampan.wire import codec, filters
 from sampan.wire.filters import Filters
 from sampan.wire.versions import ApiVersion
@@ -104,7 +104,12 @@ class Call:
             raise InvalidArgument(
                 f"unsupported Content-Type header ({kind or ''}): must be 'application/json'"
             )
-        return (await request.read()).strip()
+        try:
+            return (await request.read()).strip()
+        except web.HTTPRequestEntityTooLarge:
+            raise BodyTooLarge(
+                f"request body is larger than {BODY_LIMIT_BYTES >> 20} MiB"
+            ) from None
 
     def credentials(self) -> Credentials:
         """X-Registry-Auth; one that can't be read counts as anonymous, as in dockerd."""
@@ -129,8 +134,8 @@ class Call:
         return [_platform(text) for text in self.texts("platforms")]
 
     def chunks(self) -> AsyncIterator[bytes]:
-        """The raw body as it comes; a thread may have it without the event loop (`Lendable`)."""
-        return BodyChunks(self.request, self.connection)
+        """Return the raw body as it comes."""
+        return self.request.content.iter_any()
 
     # --- answers ----------------------------------------------------------------------------
 
@@ -149,24 +154,6 @@ class Call:
         return web.StreamResponse(
             headers={**self.base_headers, "Content-Type": content_type, **headers}
         )
-
-
-class BodyChunks(AsyncIterator[bytes]):
-    """See Call.chunks, and bridge.Lendable."""
-
-    def __init__(self, request: web.BaseRequest, connection: Connection) -> None:
-        self._content = request.content
-        self._connection = connection
-
-    async def __anext__(self) -> bytes:
-        self._connection.release_body()
-        chunk = await self._content.readany()
-        if not chunk:
-            raise StopAsyncIteration
-        return chunk
-
-    def lend(self) -> SocketBody | None:
-        return self._connection.lend_body()
 
 
 def _platform(text: str) -> Platform:

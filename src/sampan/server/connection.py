@@ -4,28 +4,32 @@
 * `take_over` hands the raw socket to another protocol (attach, exec), with the bytes that the
   client sent before our answer (gate.py). aiohttp has no public way to do this: its private
   members are touched in this file only.
-* `lend_body` gives an archive's bytes to a thread, `release_body` to aiohttp (rawbody.py).
+* `check_progress` disconnects a client that the engine has waited for too long: to read what was
+  written, or to send the rest of its request. A client that itself waits (`events`) may stay.
 * A client may shut down its writing side right after an Upgrade request; the socket stays open
   then. After an ordinary request it gets its answer, as `printf .. | nc -N` expects, and no further
   one; a call that would last (followed logs, events) ends, as if the client had left.
 """
 
 import asyncio
-from typing import Any
+import logging
+import socket
+from typing import Any, cast
 
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
+from sampan.lib.log import fields
 from sampan.server.gate import Gate
 from sampan.server.hangups import Hangups
-from sampan.server.lentsocket import LentSocket
-from sampan.server.rawbody import SocketBody
+
+log = logging.getLogger(__name__)
 
 KEPT_LIMIT_BYTES = 256 << 10  # bytes ahead of our answer at which the client is paused
 
 
 class Connection(web.RequestHandler):
-    __slots__ = ("_asked", "_gate", "_lent", "_saw_eof", "gone", "hangups")
+    _socket: asyncio.Transport  # unlike `transport`, it stays after `take_over` and `close`
 
     def __init__(
         self,
@@ -39,7 +43,9 @@ class Connection(web.RequestHandler):
         self.hangups = hangups
         self.gone: asyncio.Future[None] = loop.create_future()
         self._gate = Gate()
-        self._lent: SocketBody | None = None
+        self.is_outlet_full = False  # a thread waits to write: outlet.py
+        self._stalled_s = 0.0
+        self._unsent_bytes = 0
         self._saw_eof = False
         self._asked = False
 
@@ -53,10 +59,12 @@ class Connection(web.RequestHandler):
         """The client speaks HTTP/2 already: nothing is to be said before."""
         return self._gate.direct
 
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._socket = cast("asyncio.Transport", transport)
+        super().connection_made(transport)
+
     def connection_lost(self, exc: BaseException | None) -> None:
         super().connection_lost(exc)
-        if self._lent is not None:
-            self._lent.stop(ConnectionResetError("client went away"))
         self.leave()
 
     def leave(self) -> None:
@@ -65,6 +73,7 @@ class Connection(web.RequestHandler):
             self.gone.set_result(None)
 
     def data_received(self, data: bytes) -> None:
+        self.note_progress()
         if self._waiter is not None and not self._messages:
             self._gate.next_request()  # idle: the last request is answered and its body read
         passed = self._gate.feed(data) if data else data
@@ -74,60 +83,41 @@ class Connection(web.RequestHandler):
         if len(self._gate.kept) >= KEPT_LIMIT_BYTES and self.transport is not None:
             self.transport.pause_reading()
 
-    @property
-    def lends_socket(self) -> bool:
-        """Whether bytes can go to and from the client without passing here: not with TLS."""
-        transport = self.transport
-        return (
-            transport is not None
-            and not transport.is_closing()
-            and transport.get_extra_info("sslcontext") is None
-        )
+    def resume_writing(self) -> None:
+        self.note_progress()
+        super().resume_writing()
 
-    def lend_socket(self) -> LentSocket:
-        """Raises ConnectionResetError when the client is gone."""
-        if self.transport is None:
-            raise ConnectionResetError("client went away")
-        return LentSocket(self.transport.get_extra_info("socket").dup())
+    def note_progress(self) -> None:
+        """Record that the client has read or sent something."""
+        self._stalled_s = 0.0
 
-    async def flush(self) -> None:
-        """Until all that was written is the kernel's. Raises ConnectionError."""
+    def check_progress(self, passed_s: float, limit_s: float) -> None:
+        """Add `passed_s` to the time that the client has stalled; disconnect it at `limit_s`."""
+        before, self._unsent_bytes = self._unsent_bytes, self._socket.get_write_buffer_size()
+        request = self._current_request
+        owes_body = request is not None and not request.content.is_eof()
+        if self._unsent_bytes != before or not (
+            self._unsent_bytes or self.is_outlet_full or (owes_body and self._socket.is_reading())
+        ):
+            self.note_progress()
+            return
+        self._stalled_s += passed_s
+        if self._stalled_s > limit_s:
+            what = f"{request.method} {request.path}" if request else "finished"
+            log.warning(fields("stalled client disconnected", request=what, after_s=limit_s))
+            self._socket.abort()
+
+    async def duplicate_socket(self) -> socket.socket:
+        """Flush what was written, and return a duplicate of the socket. Raises ConnectionError."""
         if self.transport is not None:
             self.transport.set_write_buffer_limits(high=0)  # pauses us if anything is left
         await self._drain_helper()
-        if self.transport is not None:
-            self.transport.set_write_buffer_limits()
-
-    def lend_body(self) -> SocketBody | None:
-        """The archive that the present request brings, for one thread to read. None if its bytes
-        come another way: the request's `content` has them then."""
-        if not self._gate.holding or not self.lends_socket:
-            return None
-        assert self.transport is not None
-        self.transport.pause_reading()
-        early = self._gate.release()
-        loop = asyncio.get_running_loop()
-        self._lent = SocketBody(self.lend_socket(), early, loop, self._take_back)
-        return self._lent
-
-    def release_body(self) -> None:
-        """Nobody wants the archive that the present request may bring: aiohttp gets it."""
-        if self._gate.holding:
-            self._go_on(self._gate.release())
-
-    def _take_back(self, rest: bytes) -> None:
-        self._lent = None
-        self._go_on(rest)
-
-    def _go_on(self, data: bytes) -> None:
         if self.transport is None:
-            return
-        super().data_received(data)
-        if self.transport is not None and not (self._reading_paused or self._buffer_paused):
-            self.transport.resume_reading()
+            raise ConnectionResetError("client went away")
+        self.transport.set_write_buffer_limits()
+        return cast("socket.socket", self.transport.get_extra_info("socket").dup())
 
     def eof_received(self) -> bool | None:  # type: ignore[override]  # aiohttp says None
-        self.release_body()
         if self.upgrading:
             self._saw_eof = True
             return True

@@ -29,8 +29,21 @@ from sampan.wire import codec
 
 log = logging.getLogger(__name__)
 
+
+class PageNotFound(NotFound):
+    """No route: dockerd's words, which clients know."""
+
+    def __init__(self) -> None:
+        super().__init__("page not found")
+
+
+class BodyTooLarge(InvalidArgument):
+    """A JSON body exceeds the limit."""
+
+
 STATUS: dict[type[SampanError], int] = {
     InvalidArgument: 400,
+    BodyTooLarge: 413,
     NotFound: 404,
     AlreadyExists: 409,
     Conflict: 409,
@@ -43,13 +56,6 @@ STATUS: dict[type[SampanError], int] = {
     DataLoss: 500,
     Internal: 500,
 }
-
-
-class PageNotFound(NotFound):
-    """No route: dockerd's words, which clients know."""
-
-    def __init__(self) -> None:
-        super().__init__("page not found")
 
 
 def status_of(error: SampanError) -> int:

@@ -8,11 +8,6 @@ body (Content-Length) goes on to the parser and the rest is kept.
     head --complete, no upgrade--> passing --next request--> head
     head --complete, upgrade-----> body --Content-Length bytes--> kept
 
-Archives that clients send in chunks are kept too (`holding`), for whoever reads them without the
-parser: rawbody.py. `release` lets the parser have what came, and the rest.
-
-    head --complete, an archive--> held --release--> passing
-
 gRPC clients may speak HTTP/2 from the first byte on (`direct`). The parser gets the request then
 that they would have begun with otherwise, and all that they sent is kept.
 """
@@ -30,11 +25,6 @@ _UPGRADE = re.compile(
 )
 _LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*(\d+)[ \t]*\r\n", re.IGNORECASE)
 _CHUNKED = re.compile(rb"\r\ntransfer-encoding:", re.IGNORECASE)
-_ARCHIVE = re.compile(
-    rb"\A(?:POST|PUT) [^ ?]*/(?:images/load|images/create|build|archive)[ ?]"
-    rb".*\r\ntransfer-encoding:[ \t]*chunked[ \t]*\r\n",
-    re.IGNORECASE | re.DOTALL,
-)
 _END = b"\r\n\r\n"
 _HTTP2 = b"PRI * HTTP/2.0\r\n\r\n"
 _GRPC = b"POST /grpc HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
@@ -43,13 +33,12 @@ _GRPC = b"POST /grpc HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade:
 class _State(Enum):
     HEAD = auto()
     PASSING = auto()
-    HELD = auto()
     BODY = auto()
     KEPT = auto()
 
 
 class Gate:
-    """One for each connection. `kept` are the bytes behind an upgrade request, or an archive's."""
+    """One for each connection. `kept` are the bytes behind an upgrade request."""
 
     def __init__(self) -> None:
         self.kept = bytearray()
@@ -63,18 +52,6 @@ class Gate:
         """An upgrade request has been seen: nothing but its body reaches the parser any more."""
         return self._state in {_State.BODY, _State.KEPT}
 
-    @property
-    def holding(self) -> bool:
-        """An archive is coming, and the parser has seen only the head of its request."""
-        return self._state is _State.HELD
-
-    def release(self) -> bytes:
-        """The parser gets the rest itself; the first of it are these bytes."""
-        self._state = _State.PASSING
-        held = bytes(self.kept)
-        self.kept.clear()
-        return held
-
     def next_request(self) -> None:
         """The last request is wholly answered; what comes now starts with a head."""
         if self._state is _State.PASSING:
@@ -87,9 +64,6 @@ class Gate:
                 return data
             case _State.HEAD:
                 return self._feed_head(data)
-            case _State.HELD:
-                self.kept += data
-                return b""
             case _:
                 return self._feed_body(data)
 
@@ -108,10 +82,6 @@ class Gate:
             return _GRPC
         head = held[: end + 2] if end >= 0 else b""
         cut = end + len(_END)
-        if _ARCHIVE.match(head):
-            self._state = _State.HELD
-            self.kept += held[cut:]
-            return held[:cut]
         if not _UPGRADE.search(head) or _CHUNKED.search(head):
             self._state = _State.PASSING
             return held

@@ -75,6 +75,7 @@ class RawStream(asyncio.Protocol):
     # --- called by the transport ------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
+        self._connection.note_progress()
         if self._discarding:
             return
         self._buffer += data
@@ -100,6 +101,7 @@ class RawStream(asyncio.Protocol):
         self._writable.clear()
 
     def resume_writing(self) -> None:
+        self._connection.note_progress()
         self._writable.set()
 
     # --- called by the bridge ---------------------------------------------------------------

@@ -10,11 +10,11 @@ import logging
 from collections.abc import AsyncIterator, Coroutine, Mapping
 from typing import Any, TypeVar
 
-from aiohttp import HttpVersion11, web
+from aiohttp import web
 
 from sampan.server.call import JSON, Call
 from sampan.server.errors import expected, text_of
-from sampan.server.rawanswer import Outlet
+from sampan.server.outlet import SocketOutlet
 from sampan.wire import progress as wire
 from sampan.wire.progress import Progress
 
@@ -78,20 +78,15 @@ async def raw(
     *,
     at_once: bool = False,
     headers: Mapping[str, str] | None = None,
-    outlet: Outlet | None = None,
+    outlet: SocketOutlet | None = None,
 ) -> web.StreamResponse:
     """Bytes as they come. `at_once` sends status and headers before there is a first chunk.
 
     With `outlet`, whoever makes `chunks` may write to that instead.
     """
     response = call.stream(content_type, **(headers or {}))
-    if outlet is not None and call.request.version >= HttpVersion11:  # chunked
-
-        async def begin(first: bytes) -> None:
-            await response.prepare(call.request)
-            await response.write(first)
-
-        outlet.bind(begin)
+    if outlet is not None:
+        outlet.response = response
     return await while_connected(call.gone, _raw(call, chunks, response, at_once=at_once))
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from sampan.server.call import BODY_LIMIT_BYTES
 from sampan.server.routes import Route
 
 
@@ -86,3 +87,17 @@ def test_members_stay_for_clients_that_take_any_version(served, path, agent, ans
         assert answer.body.decode().strip() == f'"{answers}"'
 
     served([Route("GET", "/x", handler)], scenario)
+
+
+def test_a_json_body_beyond_the_limit_is_refused_without_a_traceback(served, caplog):
+    async def create(call):
+        return call.reply(await call.body(dict))
+
+    async def scenario(client):
+        body = b" " * (BODY_LIMIT_BYTES + 1)
+        answer = await client.ask("POST /create", body, Content_Type="application/json")
+        assert answer.status == 413
+        assert b"request body is larger than 16 MiB" in answer.body
+
+    served([Route("POST", "/create", create)], scenario)
+    assert "Traceback" not in caplog.text

@@ -7,7 +7,7 @@ from sampan.engine.containers.io.changes import Changes, CommitRequest
 from sampan.errors import InvalidArgument
 from sampan.server import streams
 from sampan.server.call import Call
-from sampan.server.rawanswer import Outlet
+from sampan.server.outlet import SocketOutlet
 from sampan.server.routes import Route
 from sampan.wire.containers import ContainerConfig
 
@@ -35,7 +35,7 @@ class ContainerFilesRouter:
         return web.Response(headers={STAT_HEADER: facts.header()})
 
     async def read(self, call: Call) -> web.StreamResponse:
-        outlet = Outlet(call.connection)
+        outlet = SocketOutlet(call)
         facts, chunks = await self._archives.get(call.params["id"], _path(call), outlet)
         headers = {STAT_HEADER: facts.header()}
         return await streams.raw(call, chunks, TAR, headers=headers, outlet=outlet)
@@ -55,7 +55,7 @@ class ContainerFilesRouter:
         return call.reply(found or None)
 
     async def export(self, call: Call) -> web.StreamResponse:
-        outlet = Outlet(call.connection)
+        outlet = SocketOutlet(call)
         chunks = self._changes.export(call.params["id"], outlet)
         return await streams.raw(call, chunks, "application/octet-stream", outlet=outlet)
 

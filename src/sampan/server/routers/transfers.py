@@ -14,7 +14,7 @@ from sampan.lib.dataclass import dataclass
 from sampan.oci.platform import Platform
 from sampan.server import streams
 from sampan.server.call import Call
-from sampan.server.rawanswer import Outlet
+from sampan.server.outlet import SocketOutlet
 from sampan.server.routes import Route
 
 TAR = "application/x-tar"
@@ -98,6 +98,6 @@ class TransfersRouter:
         return await self._saved(call, [call.params["name"]])
 
     async def _saved(self, call: Call, names: Sequence[str]) -> web.StreamResponse:
-        outlet = Outlet(call.connection)
+        outlet = SocketOutlet(call)
         chunks = self.saver.save(names, call.every_platform(), outlet)
         return await streams.raw(call, chunks, TAR, outlet=outlet)

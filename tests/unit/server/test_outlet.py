@@ -7,7 +7,7 @@ import pytest
 
 from sampan.lib.bridge import produced
 from sampan.server import streams
-from sampan.server.rawanswer import Outlet
+from sampan.server.outlet import SocketOutlet
 from sampan.server.routes import Route
 
 GET = b"GET /save HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -16,7 +16,7 @@ PIECE = bytes(range(256)) * 700
 
 def saving(write):
     async def handler(call):
-        outlet = Outlet(call.connection)
+        outlet = SocketOutlet(call)
         chunks = produced(write, outlet)
         return await streams.raw(call, chunks, "application/x-tar", outlet=outlet)
 

@@ -1,49 +1,12 @@
-"""Archives that a thread reads from the client's socket itself."""
+"""Archives that clients send in chunks, read by a thread."""
 
 import asyncio
 
-import pytest
-
 from sampan.errors import NotFound
 from sampan.lib.bridge import consumed
-from sampan.server.rawbody import LONGEST_LINE_BYTES, Dechunker, MalformedChunk
 from sampan.server.routes import Route
 
-BODY = b"5;x=y\r\nhello\r\nA\r\n, world...\r\n0\r\nTrailer: x\r\n\r\n"
 LOAD = b"POST /images/load HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
-
-
-def joined(pieces):
-    return b"".join(pieces)
-
-
-@pytest.mark.parametrize("step", [1, 2, 3, 7, 1000])
-def test_a_body_comes_out_of_its_chunks_however_they_are_cut(step):
-    chunks, found = Dechunker(), b""
-    for start in range(0, len(BODY), step):
-        found += joined(chunks.take(BODY[start : start + step]))
-    assert found == b"hello, world..."
-    assert chunks.ended
-
-
-@pytest.mark.parametrize("cut", range(len(BODY) + 1))
-def test_another_parser_goes_on_where_the_first_one_stopped(cut):
-    first, second = Dechunker(), Dechunker()
-    found = joined(first.take(BODY[:cut]))
-    rest = joined(second.take(first.resume() + BODY[cut:] + b"GET /next"))
-    filler = b" " if first.resume().startswith(b"1\r\n ") else b""
-    assert found + rest.removeprefix(filler) == b"hello, world..."
-    assert second.ended
-    assert second.resume() == b"0\r\n\r\nGET /next"
-
-
-@pytest.mark.parametrize(
-    "data", [b"x\r\n", b"-1\r\n", b"\r\n", b"2\r\nabc\r\n", b"1" * 20 + b"\r\n", b"1" * 9000]
-)
-def test_what_is_not_chunked_is_refused(data):
-    assert len(data) < LONGEST_LINE_BYTES + 1000
-    with pytest.raises(MalformedChunk):
-        Dechunker().take(data)
 
 
 def reading(wanted=None):

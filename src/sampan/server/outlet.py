@@ -1,0 +1,62 @@
+"""Let the thread that makes an archive write it to the client's socket.
+
+    thread --write--> SocketOutlet --chunked--> socket --> client
+
+The event loop sends only the head and the end of the response. Passing the body through the loop
+takes more than twice the processor time. Short bodies, and all bodies over TLS, still go that way.
+"""
+
+import select
+import socket
+from contextlib import suppress
+
+from aiohttp import HttpVersion11, web
+
+from sampan.server.call import Call
+
+
+class SocketOutlet:
+    """A duplicate of the client's socket for one response: implements `bridge.Outlet`."""
+
+    response: web.StreamResponse  # set by `streams.send_bytes`
+    _socket: socket.socket  # set by `open`
+
+    def __init__(self, call: Call) -> None:
+        self._request = call.request
+        self._connection = call.connection
+
+    async def open(self) -> bool:
+        if self._request.version < HttpVersion11 or self._connection.ssl_context:
+            return False
+        await self.response.prepare(self._request)
+        self._socket = await self._connection.duplicate_socket()
+        return True
+
+    def write(self, pieces: list[bytes | memoryview]) -> None:
+        size = b"%x\r\n" % sum(map(len, pieces))
+        left = [memoryview(piece) for piece in (size, *pieces, b"\r\n")]
+        while left:
+            try:
+                sent = self._socket.sendmsg(left)
+            except BlockingIOError:
+                self._wait_until_writable()
+                continue
+            while left and sent >= len(left[0]):
+                sent -= len(left.pop(0))
+            if sent:
+                left[0] = left[0][sent:]
+
+    def _wait_until_writable(self) -> None:
+        poll = select.poll()
+        poll.register(self._socket, select.POLLOUT)
+        self._connection.is_outlet_full = True
+        poll.poll()
+        self._connection.is_outlet_full = False
+        self._connection.note_progress()
+
+    def interrupt(self) -> None:
+        with suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        self._socket.close()

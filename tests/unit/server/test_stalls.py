@@ -1,0 +1,105 @@
+"""A client that the engine waits for in vain is disconnected; slow and waiting ones aren't."""
+
+import asyncio
+
+import pytest
+
+from sampan.lib.bridge import produced
+from sampan.server import hijack, streams
+from sampan.server.connection import Handed
+from sampan.server.outlet import SocketOutlet
+from sampan.server.routes import Route
+
+PIECE = bytes(100_000)
+UPLOAD = b"POST /upload HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n"
+
+
+def get(path):
+    return b"GET %b HTTP/1.1\r\nHost: a\r\n\r\n" % path
+
+
+class Calls:
+    """Routes that never end by themselves, and a clock that the test advances."""
+
+    def __init__(self):
+        self.begun, self.ended = asyncio.Event(), asyncio.Event()
+
+    def routes(self):
+        def write(out):
+            while True:
+                out.write(PIECE)
+
+        async def upload(call):
+            await call.request.read()
+
+        async def download(call):
+            outlet = SocketOutlet(call) if call.flag("outlet") else None
+            await streams.raw(call, produced(write, outlet), "a/b", outlet=outlet)
+
+        async def attach(call):
+            stream = await hijack.upgrade(call, tty=True)
+            while True:
+                await stream.write(PIECE)
+
+        async def wait(call):
+            await call.gone
+
+        named = [("POST", upload), ("GET", download), ("GET", attach), ("GET", wait)]
+        return [Route(method, f"/{work.__name__}", self._watch(work)) for method, work in named]
+
+    def _watch(self, work):
+        async def handler(call):
+            self.connection = call.connection
+            self.begun.set()
+            try:
+                await work(call)
+            finally:
+                self.ended.set()
+            return Handed()
+
+        return handler
+
+    async def pass_a_minute(self):
+        await self.begun.wait()
+        await asyncio.sleep(0.01)
+        self.connection.check_progress(60, limit_s=300)
+
+
+@pytest.mark.parametrize(
+    "request_", [UPLOAD, get(b"/download"), get(b"/download?outlet=1"), get(b"/attach")]
+)
+def test_a_stalled_client_is_disconnected_with_a_line_in_the_log(served, caplog, request_):
+    calls = Calls()
+
+    async def scenario(client):
+        _, writer = await client.connect()
+        writer.write(request_)
+        while "stalled client disconnected" not in caplog.text:
+            await calls.pass_a_minute()
+        await calls.ended.wait()
+        writer.close()
+
+    served(calls.routes(), scenario)
+    assert request_.split(b"?")[0].split()[1].decode() in caplog.text
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [UPLOAD, get(b"/download"), get(b"/download?outlet=1"), get(b"/attach"), get(b"/wait")],
+)
+def test_a_client_that_is_slow_or_waits_itself_stays(served, request_):
+    calls = Calls()
+
+    async def scenario(client):
+        reader, writer = await client.connect()
+        writer.write(request_)
+        for _ in range(12):
+            if request_ == UPLOAD:
+                writer.write(b"x")
+            elif b"/wait" not in request_:
+                await reader.readexactly(600_000)  # 10 kB a second
+            await calls.pass_a_minute()
+        assert not calls.ended.is_set()
+        writer.close()
+
+    served(calls.routes(), scenario)
