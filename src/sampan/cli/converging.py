@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from typing import Any, TextIO
 
     from sampan.cli.context import Context
-    from sampan.client.api import Client
 
     Document = dict[str, Any]
 
@@ -31,23 +30,8 @@ PAUSE_S = 0.2
 MONITOR_S = 5.0
 MOST_BARS = 20
 ERROR_WIDTH = 60
-STATES = {
-    word: number
-    for number, word in enumerate(
-        (
-            "new",
-            "allocated",
-            "pending",
-            "assigned",
-            "accepted",
-            "preparing",
-            "ready",
-            "starting",
-            "running",
-        ),
-        1,
-    )
-}
+_STEPS = "new allocated pending assigned accepted preparing ready starting running"
+STATES = {word: number for number, word in enumerate(_STEPS.split(), 1)}
 LONGEST = max(map(len, STATES))
 ENDED = frozenset({"complete", "failed", "rejected", "shutdown", "remove", "orphaned"})
 
@@ -85,88 +69,56 @@ class Display:
         self._out.flush()
 
 
-class Tally:
-    """How far the tasks of a service are; one subclass for each way of counting."""
+def _show_tasks(display: Display, service: Document, tasks: list[Document]) -> bool:
+    """Show the progress of a replicated or global service; return whether all its tasks are there.
 
-    def __init__(self, display: Display) -> None:
-        self._display = display
-
-    def update(self, service: Document, tasks: list[Document], nodes: set[str]) -> bool:
-        """Shows it; whether everything is there."""
-        raise NotImplementedError
-
-    def _overall(self, done: int, wanted: int, *, is_back: bool) -> None:
-        text = f"{done} out of {wanted} tasks"
-        if is_back:
-            text = f"rolling back update: {text}"
-        self._display.row("overall progress", text)
-
-    def _bar(self, name: str, task: Document) -> None:
-        status = task["Status"]
-        state = status.get("State", "")
-        if status.get("Err") and (task.get("DesiredState") in ENDED or state in ENDED):
-            text = " ".join(str(status["Err"]).split())
-            self._display.row(name, text[: ERROR_WIDTH - 1], is_tick=False)
-        elif state in STATES:
-            self._display.row(name, state.ljust(LONGEST), step=STATES[state], is_tick=True)
-
-
-class Replicas(Tally):
-    def update(self, service: Document, tasks: list[Document], nodes: set[str]) -> bool:
-        wanted = int(service["Spec"]["Mode"]["Replicated"].get("Replicas", 0))
-        places: dict[int, Document] = {}
-        for task in tasks:
-            slot = task.get("Slot", 0)
-            if _counts(task, nodes) and (slot not in places or _rank(task) > _rank(places[slot])):
-                places[slot] = task
-        running = [
-            task for task in places.values() if _is_wanted(task) and _state(task) == "running"
-        ]
-        is_back = (service.get("UpdateStatus") or {}).get("State") == "rollback_started"
-        self._overall(min(len(running), wanted), wanted, is_back=is_back)
-        if wanted <= MOST_BARS:
-            for number, slot in enumerate(sorted(places)[:wanted], 1):
-                self._bar(f"{number}/{wanted}", places[slot])
-        return len(running) == wanted
+    A task that has done its work and isn't restarted counts like a running one.
+    """
+    replicated = service["Spec"]["Mode"].get("Replicated")
+    places: dict[Any, Document] = {}  # by slot or node: the task that shall run, else the newest
+    for task in sorted(tasks, key=lambda task: (_is_wanted(task), str(task["CreatedAt"]))):
+        places[task.get("NodeID", "") if replicated is None else task.get("Slot", 0)] = task
+    wanted = len(places) if replicated is None else int(replicated.get("Replicas", 0))
+    if replicated is None and not wanted:
+        display.row("overall progress", "waiting for new tasks")
+        return False
+    policy = service["Spec"]["TaskTemplate"].get("RestartPolicy") or {}
+    may_end = policy.get("Condition") in {"none", "on-failure"}
+    running = sum(_is_wanted(task) and _state(task) == "running" for task in places.values())
+    complete = sum(may_end and _state(task) == "complete" for task in places.values())
+    text = f"{min(running + complete, wanted)} out of {wanted} tasks"
+    is_back = (service.get("UpdateStatus") or {}).get("State") == "rollback_started"
+    display.row("overall progress", f"rolling back update: {text}" if is_back else text)
+    for number, place in enumerate(sorted(places)[:wanted] if wanted <= MOST_BARS else (), 1):
+        _show_bar(
+            display, place[:12] if replicated is None else f"{number}/{wanted}", places[place]
+        )
+    return running <= wanted <= running + complete
 
 
-class Everywhere(Tally):
-    def update(self, service: Document, tasks: list[Document], nodes: set[str]) -> bool:
-        places: dict[str, Document] = {}
-        for task in tasks:
-            node = task.get("NodeID", "")
-            if _counts(task, nodes) and (node not in places or _rank(task) > _rank(places[node])):
-                places[node] = task
-        wanted = len(places)
-        running = [
-            task for task in places.values() if _is_wanted(task) and _state(task) == "running"
-        ]
-        is_back = (service.get("UpdateStatus") or {}).get("State") == "rollback_started"
-        if not wanted:
-            self._display.row("overall progress", "waiting for new tasks")
-            return False
-        self._overall(len(running), wanted, is_back=is_back)
-        if wanted <= MOST_BARS:
-            for node in sorted(places):
-                self._bar(node[:12], places[node])
-        return len(running) == wanted
+def _show_bar(display: Display, name: str, task: Document) -> None:
+    state, error = _state(task), task["Status"].get("Err")
+    if error and (task.get("DesiredState") in ENDED or state in ENDED):
+        display.row(name, " ".join(str(error).split())[: ERROR_WIDTH - 1])
+    elif state in STATES:
+        display.row(name, state.ljust(LONGEST), step=STATES[state], is_tick=True)
 
 
-class JobRuns(Tally):
-    def update(self, service: Document, tasks: list[Document], nodes: set[str]) -> bool:
-        job = service["Spec"]["Mode"].get("ReplicatedJob")
-        completed = sum(_state(task) == "complete" for task in tasks)
-        active = [
-            task for task in tasks if _state(task) not in ENDED and task.get("NodeID", "") in nodes
-        ]
-        if job is not None:
-            wanted = int(job.get("TotalCompletions", 1))
-        else:
-            wanted = len({task.get("NodeID", "") for task in tasks if task.get("NodeID")})
-        self._display.row("job progress", f"{completed} out of {wanted} complete")
-        running = sum(_state(task) == "running" for task in active)
-        self._display.row("active tasks", f"{running} out of {len(active)} tasks", is_tick=True)
-        return bool(wanted) and completed >= wanted
+def _show_job(display: Display, service: Document, tasks: list[Document], nodes: set[str]) -> bool:
+    """Show the progress of a job; return whether all its tasks are complete."""
+    job = service["Spec"]["Mode"].get("ReplicatedJob")
+    completed = sum(_state(task) == "complete" for task in tasks)
+    active = [task for task in tasks if _state(task) not in ENDED and task.get("NodeID") in nodes]
+    if job is not None:
+        wanted = int(job.get("TotalCompletions", 1))
+    else:
+        wanted = len({task.get("NodeID", "") for task in tasks if task.get("NodeID")})
+    display.row("job progress", f"{completed} out of {wanted} complete")
+    running = sum(_state(task) == "running" for task in active)
+    display.row("active tasks", f"{running} out of {len(active)} tasks", is_tick=True)
+    if 0 < wanted <= completed:
+        display.row("job complete", "all tasks are complete")
+    return 0 < wanted <= completed
 
 
 def _state(task: Document) -> str:
@@ -175,28 +127,6 @@ def _state(task: Document) -> str:
 
 def _is_wanted(task: Document) -> bool:
     return task.get("DesiredState") not in {"shutdown", "remove"}
-
-
-def _rank(task: Document) -> tuple[bool, str]:
-    """Which of several tasks in one place is shown."""
-    return _is_wanted(task), str(task["CreatedAt"])
-
-
-def _counts(task: Document, nodes: set[str]) -> bool:
-    """Tasks on nodes that are gone say nothing."""
-    node = task.get("NodeID", "")
-    return not node or node in nodes
-
-
-def _active_nodes(client: Client) -> set[str]:
-    return {node["ID"] for node in client.get("/nodes") if node["Status"].get("State") != "down"}
-
-
-def _tally(service: Document, display: Display) -> Tally:
-    mode = service["Spec"]["Mode"]
-    if mode.get("Replicated") is not None:
-        return Replicas(display)
-    return Everywhere(display) if mode.get("Global") is not None else JobRuns(display)
 
 
 def wait_until_converged(context: Context, service_id: str, *, quiet: bool = False) -> None:
@@ -219,7 +149,6 @@ class _Watch:
         self._client = context.client
         self._id = service_id
         self._display = display
-        self._tally: Tally | None = None
         self._since: float | None = None
         self._epilogue = ""
 
@@ -233,10 +162,7 @@ class _Watch:
         if due := (service.get("JobStatus") or {}).get("NextExecution"):
             self._display.row("next run", str(due))
             return True
-        if self._tally is None:
-            self._tally = _tally(service, self._display)
-        if self._is_settled(service.get("UpdateStatus") or {}):
-            return True
+        self._check_update(service.get("UpdateStatus") or {})
         monitor_s = _monitor_s(service)
         if self._since is not None and time.monotonic() - self._since >= monitor_s:
             self._display.row("verify", f"Service {self._id} converged")
@@ -245,14 +171,17 @@ class _Watch:
             return True
         filters = {"service": [self._id], "_up-to-date": ["true"]}
         tasks = self._client.get("/tasks", [("filters", filters_text(filters))])
-        if not self._tally.update(service, tasks, _active_nodes(self._client)):
+        known = self._client.get("/nodes")
+        nodes = {node["ID"] for node in known if node["Status"].get("State") != "down"}
+        mode = service["Spec"]["Mode"]
+        if mode.get("Replicated") is None and mode.get("Global") is None:
+            return _show_job(self._display, service, tasks, nodes)
+        reachable = [task for task in tasks if not task.get("NodeID") or task["NodeID"] in nodes]
+        if not _show_tasks(self._display, service, reachable):
             if self._since is not None:
                 self._display.row("verify", "Detected task failure")
             self._since = None
             return False
-        if isinstance(self._tally, JobRuns):
-            self._display.row("job complete", "all tasks are complete")
-            return True
         if self._since is None:
             self._since = time.monotonic()
         left_s = monitor_s - (time.monotonic() - self._since)
@@ -263,7 +192,8 @@ class _Watch:
             )
         return False
 
-    def _is_settled(self, status: Document) -> bool:
+    def _check_update(self, status: Document) -> None:
+        """Show or note a rollback's message. Raises Exit if the update or rollback is paused."""
         state, message = status.get("State", ""), status.get("Message", "")
         if state == "paused":
             raise Exit(1, f"service update paused: {message}")
@@ -273,7 +203,6 @@ class _Watch:
             self._display.row("rollback", message)
         if state == "rollback_completed" and self._since is None:
             self._epilogue = message
-        return False
 
 
 def _monitor_s(service: Document) -> float:

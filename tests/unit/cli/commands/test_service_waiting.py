@@ -41,3 +41,23 @@ def test_waiting_ends_when_an_update_is_paused(sampan, engine, registry, quickly
     outcome = sampan("service", "create", "nginx")
     assert outcome.status == 1
     assert "service update paused: update paused due to failure" in outcome.err
+
+
+@pytest.mark.usefixtures("registry", "quickly")
+@pytest.mark.parametrize("mode", [{"Replicated": {"Replicas": 1}}, {"Global": {}}])
+@pytest.mark.parametrize(("condition", "looks"), [("none", 0), ("on-failure", 0), ("any", 1)])
+def test_a_task_that_has_done_its_work_is_waited_for_only_if_it_restarts(
+    sampan, engine, mode, condition, looks
+):
+    service = variant(SERVICE)
+    service["Spec"]["Mode"] = mode
+    service["Spec"]["TaskTemplate"]["RestartPolicy"] = {"Condition": condition}
+    engine.on("GET", f"/services/{SERVICE['ID']}", service)
+    engine.on(
+        "GET", "/tasks", [variant(TASK, Status={"State": "complete"}, DesiredState="shutdown")]
+    )
+    if looks:
+        engine.on("GET", "/tasks", [TASK])
+    engine.on("GET", "/nodes", [NODE])
+    out = sampan("service", "create", "nginx").out
+    assert (out.count("0 out of 1 tasks"), out.endswith(" converged\n")) == (looks, True)
