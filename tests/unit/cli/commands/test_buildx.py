@@ -116,3 +116,33 @@ def test_a_prune_may_be_bounded(sampan, engine):
     engine.on("POST", "/build/prune", {"CachesDeleted": None, "SpaceReclaimed": 0})
     sampan("buildx", "prune", "-f", "--max-used-space", "1k", "--min-free-space", "2k")
     assert engine.requests[0].query == {"max-used-space": "1024", "min-free-space": "2048"}
+
+
+@pytest.mark.parametrize(
+    ("attributes", "grant"),
+    [
+        ('context = "../other"', "fs.read={}/other"),
+        ('dockerfile = "link/Dockerfile"', "fs.read={}/other/Dockerfile"),
+        ('contexts = {a = "../other", b = "docker-image://x"}', "fs.read={}/other"),
+        ('secret = ["id=a,src=../other/key"]', "fs.read={}/other/key"),
+        ('output = ["type=local,dest=../other"]', "fs.write={}/other"),
+        ('cache-to = ["type=local,dest=link"]', "fs.write={}/other"),
+        ('ssh = ["default"]', "ssh"),
+        ('network = "host"', "network.host"),
+        ('entitlements = ["security.insecure"]', "security.insecure"),
+    ],
+)
+def test_bake_needs_leave_for_what_lies_outside(sampan, tmp_path, monkeypatch, attributes, grant):
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app/link").symlink_to(tmp_path / "other")
+    (tmp_path / "app/docker-bake.hcl").write_text(f'target "default" {{ {attributes} }}')
+    monkeypatch.chdir(tmp_path / "app")
+    monkeypatch.setattr("sampan.cli.commands.buildx.bake._build", lambda *_, **__: "")
+    allow = f"--allow={grant.format(tmp_path)}"
+    refused = sampan("buildx", "bake", "--allow=fs=../oth")
+    assert (refused.status, f"requested: pass {allow} to" in refused.err) == (1, True)
+    assert sampan("buildx", "bake", allow).status == 0
+    unchecked = sampan("buildx", "bake", BUILDX_BAKE_ENTITLEMENTS_FS="0")
+    assert (unchecked.status == 0) == grant.startswith("fs.")
+    typed = sampan("buildx", "bake", allow, "--set=*.output=type=tar,dest=/elsewhere/x.tar")
+    assert typed.status == 0

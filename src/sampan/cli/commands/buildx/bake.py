@@ -13,12 +13,14 @@ from pathlib import Path
 
 from sampan.cli.baking.attributes import Overrides
 from sampan.cli.baking.bakefile import BakeFile
+from sampan.cli.baking.entitlements import list_missing, list_privileges, read_grants
 from sampan.cli.baking.services import read_services
 from sampan.cli.baking.words import HERE, TARGET, list_words, order, place, tidy
 from sampan.cli.building.sources import REMOTE
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON, check_builder
 from sampan.cli.flags import Flag, parse
+from sampan.cli.prompt import confirmed
 from sampan.errors import Unsupported
 from sampan.lib.jsontext import decode, encode_indented
 from sampan.lib.textfile import NotText, decode_text
@@ -104,11 +106,31 @@ def _print(
     return encode_indented({"group": shown, "target": found}, "  ") + "\n"
 
 
+def _check_privileges(
+    context: Context, flags: Flags, targets: Mapping[str, Mapping[str, Any]], overrides: Overrides
+) -> None:
+    """Raise Exit if the targets need more than `--allow`, `--set` or the user at a prompt grant."""
+    words = [word for text in flags.items("allow") for word in text.split(",")]
+    is_free = context.environment.get("BUILDX_BAKE_ENTITLEMENTS_FS", "").lower() in {"0", "false"}
+    granted = read_grants([*words, "fs=*" if is_free else "fs=."])
+    granted += read_grants(f"fs.read={Path(name).parent}" for name in flags.items("file"))
+    for name in targets:
+        typed: dict[str, Any] = {}
+        overrides.apply(name, typed)
+        granted += list_privileges(typed)
+    needed = (each for target in targets.values() for each in list_privileges(target))
+    if missing := list_missing(needed, granted):
+        text = f"additional privileges requested: pass {' '.join(missing)} to grant them"
+        if not (sys.stdin.isatty() and confirmed(context, text)):
+            raise Exit(1, f"ERROR: {text}")
+
+
 def run(context: Context, flags: Flags, names: list[str]) -> int:
     if names and names[0].startswith(REMOTE):
         raise Unsupported("bake of a remote definition is not supported: clone it first")
     file = _read_files(context, flags)
-    targets = file.list_targets(_read_overrides(context, flags, file))
+    overrides = _read_overrides(context, flags, file)
+    targets = file.list_targets(overrides)
     if flags.given("list"):
         context.out("".join(f"{name}\n" for name in [*sorted(file.groups), *sorted(targets)]))
         return 0
@@ -120,9 +142,11 @@ def run(context: Context, flags: Flags, names: list[str]) -> int:
         context.out(_print(names, groups, chosen, targets))
         return 0
     check_builder(context, flags)
+    built = {name: targets[name] for name in order(chosen, targets)}
+    _check_privileges(context, flags, built, overrides)
     images: dict[str, str] = {}
     told: dict[str, object] = {}
-    for name in order(chosen, targets):
+    for name in built:
         images[name] = _build(
             context, flags, name, targets, images, told=None if name not in chosen else told
         )
@@ -187,7 +211,7 @@ BAKE = Command(
     run,
     "[OPTIONS] [TARGET...]",
     flags=(
-        Flag("allow", "", "list", "No effect: bake may read what you may", hidden=True),
+        Flag("allow", "", "list", "Grant fs.read=DIR, fs.write=DIR, ssh, network.host, ..."),
         *COMMON,
         Flag("call", "", "string", "What to do: build, check, outline or targets"),
         Flag("check", "", "bool", "Check the Dockerfiles and build nothing"),
