@@ -11,9 +11,11 @@ import re
 from sampan.compose.convert.ecs_container import HANDLED, OTHER, REASONS, container
 from sampan.compose.convert.ecs_volumes import TaskVolumes
 from sampan.compose.convert.report import Report, Source, filled
+from sampan.compose.model.attributes import Placement
 from sampan.compose.model.model import Project
 
 Manifest = dict[str, object]
+MOST_CONTAINERS = 10  # of a task definition: one of ECS's fixed quotas
 _NOT_FAMILY = re.compile(r"[^A-Za-z0-9_-]+")
 _ARCHITECTURES = {"amd64": "X86_64", "x86_64": "X86_64", "arm64": "ARM64", "aarch64": "ARM64"}
 _DEPLOY_REASONS = {
@@ -38,11 +40,14 @@ def ecs(source: Source) -> tuple[Manifest, Report]:
         extra = source.from_env_files.get(service.name, {})
         containers.append(container(project, service, extra, volumes, report))
         report.fields(service.name, "deploy", service.deploy, _DEPLOY_REASONS)
-        if service.deploy and service.deploy.placement.__dict__ != _nowhere():
+        if service.deploy and service.deploy.placement != Placement():
             report.dropped(service.name, "deploy.placement", "say it to the ECS service")
         if service.scale is not None and service.scale != 1 and service.deploy is None:
             report.dropped(service.name, "scale", _DEPLOY_REASONS["replicas"])
         report.rest(service, HANDLED, REASONS, OTHER)
+    if len(containers) > MOST_CONTAINERS:
+        reason = f"ECS refuses a task of over {MOST_CONTAINERS} containers: convert them in groups"
+        report.dropped("", "services", reason)
     _networks(project, report)
     return filled(
         {
@@ -55,12 +60,6 @@ def ecs(source: Source) -> tuple[Manifest, Report]:
             **_namespaces(project, report),
         }
     ), report
-
-
-def _nowhere() -> dict[str, object]:
-    from sampan.compose.model.attributes import Placement
-
-    return Placement().__dict__
 
 
 def _networks(project: Project, report: Report) -> None:

@@ -274,6 +274,20 @@ def _resources(service: Service, report: Report) -> dict[str, Any]:
     return found
 
 
+def _convert_security_options(service: Service, report: Report) -> list[str]:
+    """Return `security_opt` in ECS's spellings, and report the options that ECS doesn't have."""
+    found = []
+    for text in service.security_opt:
+        name, _, value = text.replace("=", ":", 1).partition(":")
+        if name == "no-new-privileges":
+            found += [] if value == "false" else [name]
+        elif name in {"apparmor", "label"}:
+            found.append(f"{name}:{value}")
+        else:
+            report.dropped(service.name, "security_opt", f"no equivalent of {text}")
+    return found
+
+
 def _settings(service: Service, report: Report) -> dict[str, Any]:
     stop = whole_seconds(service.stop_grace_period, 0) if service.stop_grace_period else None
     if stop is not None and stop > LONGEST_STOP_S:
@@ -291,7 +305,7 @@ def _settings(service: Service, report: Report) -> dict[str, Any]:
         "dnsServers": list(service.dns),
         "dnsSearchDomains": list(service.dns_search),
         "extraHosts": hosts,
-        "dockerSecurityOptions": list(service.security_opt),
+        "dockerSecurityOptions": _convert_security_options(service, report),
         "dockerLabels": dict(service.labels),
         "privileged": service.privileged or None,
         "readonlyRootFilesystem": service.read_only or None,

@@ -143,3 +143,16 @@ def test_restart_policies(convert, policy, expected):
 def test_nothing_is_lost_silently(convert, keys):
     _, report = one(convert, keys)
     assert keys_of(report) == {("web", keys.partition(":")[0])}
+
+
+def test_security_options_get_the_spellings_of_ecs(convert):
+    given = "['no-new-privileges:true', apparmor=own, 'label=type:x', 'seccomp:unconfined']"
+    found, report = one(convert, f"security_opt: {given}")
+    assert found["dockerSecurityOptions"] == ["no-new-privileges", "apparmor:own", "label:type:x"]
+    assert keys_of(report) == {("web", "security_opt")}
+
+
+@pytest.mark.parametrize("count", [10, 11])
+def test_more_containers_than_a_task_may_have_are_reported(convert, count):
+    _, report = convert("services:\n" + "".join(f"  s{n}: {{image: a}}\n" for n in range(count)))
+    assert (("", "services") in keys_of(report)) == (count > 10)
