@@ -1,3 +1,4 @@
+import json
 import time
 
 import pytest
@@ -123,3 +124,11 @@ def test_volume_ls(sampan, engine):
     volumes = [{"Name": "b", "Driver": "local"}, {"Name": "a", "Driver": "local"}]
     engine.on("GET", "/volumes", {"Volumes": volumes, "Warnings": None})
     assert sampan("volume", "ls").out == ("DRIVER    VOLUME NAME\nlocal     a\nlocal     b\n")
+
+
+def test_ps_shows_the_platform_of_a_container(sampan, engine):
+    platform = {"architecture": "arm", "os": "linux", "variant": "v7"}
+    engine.on("GET", "/containers/json", [{"ImageManifestDescriptor": {"platform": platform}}, {}])
+    assert sampan("ps", "--format", "{{.Platform}}").out.startswith("linux/arm/v7\n")
+    shown = sampan("ps", "--format", "{{json .Platform}}").out.splitlines()
+    assert list(map(json.loads, shown)) == [platform, None]

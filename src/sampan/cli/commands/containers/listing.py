@@ -112,6 +112,13 @@ def ports_text(ports: list[Item]) -> str:
     return ", ".join(done + mapped)
 
 
+def _get_platform(item: Item, *, as_json: bool) -> object:
+    found = (item.get("ImageManifestDescriptor") or {}).get("platform")
+    if as_json or not found:
+        return found
+    return "/".join(filter(None, map(found.get, ("os", "architecture", "variant"))))
+
+
 def _host(address: str) -> str:
     return f"[{address}]" if ":" in address else address
 
@@ -122,7 +129,7 @@ def _range(address: str, kind: str, held: list[int]) -> str:
     return f"{_host(address)}:{text}->{text}/{kind}" if address else f"{text}/{kind}"
 
 
-def listing(*, full: bool, with_size: bool = False) -> Listing:
+def listing(*, full: bool, with_size: bool = False, as_json: bool = False) -> Listing:
     """How containers are listed; `full` keeps ids, commands and mounts whole."""
     columns: dict[str, Any] = {
         "ID": ("CONTAINER ID", lambda item: item["Id"] if full else short_id(item["Id"])),
@@ -140,7 +147,7 @@ def listing(*, full: bool, with_size: bool = False) -> Listing:
         "Mounts": ("MOUNTS", lambda item: mounts_text(item, full=full)),
         "LocalVolumes": ("LOCAL VOLUMES", count_local_volumes),
         "Networks": ("NETWORKS", networks_text),
-        "Platform": ("PLATFORM", lambda _item: None),
+        "Platform": ("PLATFORM", lambda item: _get_platform(item, as_json=as_json)),
     }
     return Listing(TYPE_NAME, columns, (*FIELDS, "Size") if with_size else FIELDS)
 
@@ -167,7 +174,7 @@ def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
         format_text = "{{.ID}}"
     elif with_size and format_text.startswith("table "):
         format_text += "\t{{.Size}}"
-    shown = listing(full=flags.on("no-trunc"), with_size=with_size)
+    shown = listing(full=flags.on("no-trunc"), with_size=with_size, as_json="json" in format_text)
     context.out(shown.text(items, format_text, strict=not quiet))
     return 0
 
