@@ -70,7 +70,7 @@ def ours(folder, environment, words, capsys, monkeypatch):
 
 @pytest.mark.parametrize("form", FORMS, ids=["json", "yaml", "hash"])
 @pytest.mark.parametrize("path", CASES, ids=lambda path: path.name)
-def test_config_prints_what_docker_compose_prints(path, form, capsys, monkeypatch):
+def test_config_prints_what_docker_compose_prints(path, form, capsys, monkeypatch, tmp_path):
     case = case_of(path)
     folder = path / case.get("working_directory", ".")
     environment = {"PATH": os.environ["PATH"], "HOME": "/home/somebody", "PWD": str(folder)}
@@ -78,6 +78,11 @@ def test_config_prints_what_docker_compose_prints(path, form, capsys, monkeypatc
     services = [] if "--hash" in form else case.get("services", [])
     words = [*arguments_of(case), "config", *form, *services]
     expected = real(folder, environment, words)
+    if "--hash" in form and any("env_file" in one.read_text() for one in path.rglob("*.y*ml")):
+        # 2.40 leaves env files out of these hashes, but not out of the containers' labels.
+        resolved, warnings = real(folder, environment, [*arguments_of(case), "config"])
+        (tmp_path / "compose.yaml").write_text(resolved)
+        expected = real(tmp_path, environment, ["--profile=*", "config", *form])[0], warnings
     assert ours(folder, environment, words, capsys, monkeypatch) == expected
 
 

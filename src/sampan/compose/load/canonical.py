@@ -15,12 +15,15 @@ from sampan.compose.load.rules import Rules, children, go_text
 from sampan.compose.model.port_spec import BadPort, parse_ports
 from sampan.compose.model.volume_spec import BadVolume, parse_volume
 
+MAX_PORTS = 32_768  # of a file, ranges counted port by port: each one costs time and memory
+
 Step = Callable[[Any, Path, "Canonical"], Any]
 
 
 class Canonical:
     def __init__(self, *, lenient: bool = False) -> None:
         self.lenient = lenient
+        self.port_count = 0
         self.warnings: list[str] = []
 
     def tree(self, value: Any, path: Path = ()) -> Any:
@@ -132,11 +135,16 @@ def _ports(value: Any, path: Path, run: Canonical) -> Any:
             found.append(entry)
             continue
         try:
-            found += parse_ports(go_text(entry))
+            ports = parse_ports(go_text(entry))
         except BadPort as error:
             if run.lenient:
                 return value
             raise BadKey((*path, str(index)), error.message, whole=True) from error
+        found += ports
+        run.port_count += len(ports)
+        if run.port_count > MAX_PORTS:
+            problem = f"more than {MAX_PORTS} ports are published: use `network_mode: host`"
+            raise BadKey((*path, str(index)), problem)
     return found
 
 

@@ -68,6 +68,8 @@ def _hints(kind: type[Record]) -> dict[str, Any]:
 
 
 def _read(kind: Any, value: Any, path: Path) -> Any:
+    if kind is str or kind is int:  # most values; ranges of ports have them by the thousand
+        return None if value is None else _scalar(kind, value)
     origin = get_origin(kind)
     if origin in {Union, types.UnionType}:
         wanted = next(each for each in get_args(kind) if each is not type(None))

@@ -46,7 +46,7 @@ class LoadOptions(Record, frozen=True, kw_only=True):
     `environment` is the process's own and is read for COMPOSE_FILE, COMPOSE_PROJECT_NAME,
     COMPOSE_PROFILES, COMPOSE_ENV_FILES, COMPOSE_PATH_SEPARATOR and for interpolation. `stdin` is
     the text for the file `-`. `services` selects those and what they depend on. The defaults are
-    those of `up`; `config` wants label files gone and `config --hash` unresolved environments.
+    those of `up`; `config` wants label files gone.
     """
 
     files: Sequence[str] = ()

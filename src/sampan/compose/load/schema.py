@@ -147,10 +147,16 @@ class _Walk:
 
 
 def _equal_items(items: list[Any]) -> tuple[int, int] | None:
+    """Return the positions of the first two equal items, or None."""
+    seen: dict[str, list[int]] = {}
     for second, item in enumerate(items):
-        for first in range(second):
+        # Only items with the same scalars are compared: a range of ports has thousands.
+        members = item.values() if isinstance(item, dict) else [item]
+        key = repr(sorted(repr(each) for each in members if isinstance(each, str | int)))
+        for first in seen.setdefault(key, []):
             if items[first] == item and type(items[first]) is type(item):
                 return first, second
+        seen[key].append(second)
     return None
 
 

@@ -118,7 +118,12 @@ def read_documents(text: str, file: str) -> Iterator[Document]:
         ) from error
     except yaml.YAMLError as error:
         raise BadSyntax(file, 1, str(error).splitlines()[0]) from error
+    sizes: dict[int, int] = {}
+    total = 0
     for node in nodes:
+        total += _count_nodes(node, sizes, 0)
+        if total > MAX_NODES:
+            raise BadSyntax(file, node.start_mark.line + 1, "document contains excessive aliasing")
         document = Document(file)
         builder = _Builder(document)
         tree = builder.build(node, ())
@@ -135,22 +140,33 @@ def _nodes(parser: Any) -> Iterator[Any]:
             parser.dispose()
 
 
+def _count_nodes(node: Any, sizes: dict[int, int], depth: int) -> int:
+    """Return how many values the node has once its aliases are expanded, without expanding them.
+
+    `sizes` collects the counts by node id. Cycles and too deep nesting are left to `_Builder`.
+    """
+    if isinstance(node, yaml.ScalarNode) or node.tag == "!reset" or depth > 2 * MAX_DEPTH:
+        return 1
+    if id(node) not in sizes:
+        sizes[id(node)] = size = 1
+        for item in node.value:
+            size += _count_nodes(item[1] if isinstance(item, tuple) else item, sizes, depth + 1)
+        sizes[id(node)] = min(size, MAX_NODES + 1)
+    return sizes[id(node)]
+
+
 _REMOVED = object()
 
 
 class _Builder:
     def __init__(self, document: Document) -> None:
         self._document = document
-        self._count = 0
         self._above: set[int] = set()
 
     def _fail(self, node: Any, problem: str) -> BadSyntax:
         return BadSyntax(self._document.file, node.start_mark.line + 1, problem)
 
     def build(self, node: Any, path: Path) -> Any:
-        self._count += 1
-        if self._count > MAX_NODES:
-            raise self._fail(node, "document contains excessive aliasing")
         if node.tag == "!reset":
             self._document.resets.append(path)
             return _REMOVED
@@ -158,8 +174,10 @@ class _Builder:
             self._document.resets.append(path)
         if isinstance(node, yaml.ScalarNode):
             return self._scalar(node)
-        if id(node) in self._above or len(path) > MAX_DEPTH:
+        if id(node) in self._above:
             raise self._fail(node, f"anchor at {dotted(path)} contains itself")
+        if len(self._above) > MAX_DEPTH:
+            raise self._fail(node, f"values are nested or merged more than {MAX_DEPTH} deep")
         self._above.add(id(node))
         try:
             if isinstance(node, yaml.SequenceNode):
@@ -193,7 +211,7 @@ class _Builder:
                     key_node, f'mapping key "{key}" already defined at line {lines[key]}'
                 )
             lines[key] = line
-            self._document.marks[*path, key] = line
+            self._document.marks.setdefault((*path, key), line)
             value = self.build(value_node, (*path, key))
             if value is not _REMOVED:
                 found[key] = value
@@ -207,10 +225,7 @@ class _Builder:
         for source in sources:
             if not isinstance(source, yaml.MappingNode):
                 raise self._fail(node, "map merge requires map or sequence of maps as the value")
-            kept = dict(self._document.marks)
-            merged = self.build(source, path)
-            self._document.marks.update(kept)
-            for key, value in merged.items():
+            for key, value in self.build(source, path).items():
                 if key not in lines:
                     into.setdefault(key, value)
 

@@ -329,3 +329,9 @@ def test_a_secret_of_an_included_file_has_the_value_of_a_variable_there(load):
     )
     assert project.secrets["inner"].content == "hush"
     assert "WORD" not in project.environment
+
+
+def test_ranges_of_ports_are_bounded_for_all_services_together(load):
+    text = "services:\n  a: {image: a, ports: [1-20000]}\n  b: {image: a, ports: [1-20000/udp]}\n"
+    with pytest.raises(ComposeError, match=r"services.b.ports.0: more than 32768 ports.*line 3"):
+        load(text)

@@ -79,10 +79,18 @@ def test_faults_name_file_and_line(text, line, problem):
     assert problem in caught.value.message
 
 
-def test_aliases_cannot_blow_a_document_up():
-    levels = [f"l{i}: &l{i} [{', '.join([f'*l{i - 1}'] * 10)}]" for i in range(1, 9)]
-    with pytest.raises(BadSyntax, match="excessive aliasing"):
-        read("\n".join(["l0: &l0 [x]", *levels]))
+@pytest.mark.parametrize(
+    ("form", "levels", "problem"),
+    [
+        ("[*X, *X, *X, *X, *X, *X, *X, *X, *X, *X]", 9, "excessive aliasing"),
+        ("{<<: [*X, *X]}", 30, "excessive aliasing"),
+        ("{<<: *X}", 400, "merged more than 200 deep"),
+    ],
+)
+def test_aliases_cannot_blow_a_document_up(form, levels, problem):
+    lines = [f"l{i}: &l{i} {form.replace('X', f'l{i - 1}')}" for i in range(1, levels)]
+    with pytest.raises(BadSyntax, match=problem):
+        read("\n".join(["l0: &l0 {x: 1}", *lines]))
 
 
 def test_several_documents_come_one_by_one():

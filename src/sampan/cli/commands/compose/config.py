@@ -155,7 +155,7 @@ def _models(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
 
 
 def _hashes(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
-    project = _load(context, flags, [], environment=False)
+    project = _load(context, flags, [])  # with env files, as the containers' labels have it
     chosen = flags.text("hash").split(",") if flags.text("hash") != "*" else project.services
     for name in sorted(chosen):
         if name not in project.services:
