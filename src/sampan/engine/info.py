@@ -230,7 +230,7 @@ class SystemInfo:
             LiveRestoreEnabled=facts.live_restore,
             InitBinary=facts.init_binary,
             Swarm=self.swarm(),
-            RuncCommit=Commit(ID=facts.component_versions.get(facts.default_runtime, "")),
+            RuncCommit=Commit(ID=_describe_runtime(facts)),
             SecurityOptions=_security_options(facts),
             DefaultAddressPools=[
                 AddressPool(Base=base, Size=size) for base, size in facts.address_pools
@@ -238,6 +238,13 @@ class SystemInfo:
             FirewallBackend=FirewallInfo(Driver="nftables"),
             Warnings=list(facts.warnings) or None,
         )
+
+
+def _describe_runtime(facts: EngineFacts) -> str:
+    """Return the default runtime's version; clients label it "runc", so others say their name."""
+    name = facts.default_runtime
+    version = facts.component_versions.get(name, "")
+    return f"{name} {version}" if version and name != "runc" else version
 
 
 def _driver_status(facts: EngineFacts) -> list[tuple[str, str]]:

@@ -11,6 +11,7 @@ from typing import Protocol
 
 import msgspec
 
+from sampan.engine.containers.create.names import check_length
 from sampan.engine.events import EventLog
 from sampan.errors import Denied, InvalidArgument, NotFound
 from sampan.lib import gotime
@@ -66,6 +67,7 @@ class Networks:
         """Raises Conflict for a name in use, InvalidArgument for what can't be."""
         if not request.Name.strip():
             raise InvalidArgument("network name can not be empty")
+        check_length("network name", request.Name)
         defaults = self.service.default_options(_driver(request))
         network = await self.service.create(_spec(request, defaults))
         self._publish("create", network)

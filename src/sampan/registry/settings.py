@@ -42,7 +42,7 @@ class RegistrySettings:
     mirrors_of: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     default: str = ""
     certs_dir: Path = Path("/etc/docker/certs.d")
-    max_downloads: int = 3  # layers of one daemon at once, dockerd's default
+    max_downloads: int = 3  # layers of one pull at once, dockerd's default
     max_uploads: int = 5
     max_attempts: int = 5  # of one request or blob, dockerd's default for downloads
     user_agent: str = "sampan"

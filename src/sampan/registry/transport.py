@@ -26,6 +26,7 @@ from sampan.registry.settings import LOOPBACK, RegistrySettings, is_insecure
 CONNECT_S = 30.0
 SILENCE_S = 60.0  # within an answer, and before one to a question
 REDIRECTS = 10
+CONNECTIONS = 64  # to one host at once
 _REDIRECT_STATUSES = frozenset({301, 302, 303, 307, 308})
 _CHUNK_BYTES = 256 * 1024
 
@@ -168,7 +169,10 @@ class Transport:
 
     def _open(self) -> aiohttp.ClientSession:
         if self._session is None:
-            self._connector = aiohttp.TCPConnector(limit=64, resolver=self._resolver)
+            # no limit for all hosts together: those that stall would use it up
+            self._connector = aiohttp.TCPConnector(
+                limit=0, limit_per_host=CONNECTIONS, resolver=self._resolver
+            )
             self._session = aiohttp.ClientSession(
                 headers={"User-Agent": self.settings.user_agent},
                 auto_decompress=False,  # a blob's bytes are hashed as they are

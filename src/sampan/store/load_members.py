@@ -31,7 +31,8 @@ from sampan.store.oci_layout import InvalidArchive
 from sampan.store.snapshots import Snapshotter
 
 MAX_DOCUMENT = 16 << 20
-MAX_DOCUMENTS = 64 << 20
+MAX_DOCUMENTS = 64 << 20  # with the names of all members
+_MEMBER_BYTES = 200  # of memory for each member, beside its name
 _MAX_LINKS = 10
 _TOP = frozenset({oci_layout.MANIFEST, oci_layout.INDEX, oci_layout.REPOSITORIES})
 _USTAR = slice(257, 262)
@@ -80,10 +81,14 @@ class Parts:
         )
 
     def keep_document(self, name: str, data: bytes) -> None:
-        self.document_bytes += len(data)
-        if self.document_bytes > MAX_DOCUMENTS:
-            raise InvalidArchive("the documents in it are too long")
+        self.count_bytes(len(data))
         self.documents[name] = data
+
+    def count_bytes(self, size_bytes: int) -> None:
+        """Add to the bytes kept in memory. Raises InvalidArchive past MAX_DOCUMENTS."""
+        self.document_bytes += size_bytes
+        if self.document_bytes > MAX_DOCUMENTS:
+            raise InvalidArchive("the documents and names in it are too long")
 
 
 class MemberReader:
@@ -98,6 +103,7 @@ class MemberReader:
         _, plain = decompressed(source)
         reader = TarReader(plain)
         for entry in reader:
+            parts.count_bytes(_MEMBER_BYTES + len(entry.name) + len(entry.link))
             name = make_key(entry.name)
             if entry.kind is Kind.SYMLINK:
                 parts.links[name] = make_key(posixpath.join(posixpath.dirname(name), entry.link))

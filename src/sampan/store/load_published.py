@@ -5,6 +5,7 @@ published goes out again with the same bytes, so a manifest with uncompressed la
 that if the archive is one of Docker's: `docker save` wrote it for the archive alone.
 """
 
+from collections import deque
 from collections.abc import Iterator
 
 from sampan.errors import SampanError
@@ -39,22 +40,26 @@ def list_published(parts: Parts) -> list[PublishedImage]:
     if data is None:
         return []
     index = parse_manifest(data, skip_foreign=True)
+    entries = index.manifests if isinstance(index, Index) else ()
+    oci_layout.check_count(len(entries))
     found: dict[Digest, PublishedImage] = {}
-    for entry in index.manifests if isinstance(index, Index) else ():
+    for entry in entries:
         known = found.get(entry.digest)
         names = (*(known.names if known else ()), *_names(entry))
         image = known or _collect(entry, parts)
         if image.images:
             found[entry.digest] = replace(image, names=names)
-    return [_with_names(one, parts) for one in found.values()]
-
-
-def _with_names(image: PublishedImage, parts: Parts) -> PublishedImage:
-    """Those of manifest.json, too."""
     data = parts.documents.get(oci_layout.MANIFEST)
+    listed = oci_layout.parse_saved(data) if found and data is not None else []
+    configs = [(parts.resolve(saved.Config), saved) for saved in listed]
+    return [_add_names(one, configs) for one in found.values()]
+
+
+def _add_names(image: PublishedImage, listed: list[tuple[str, SavedImage]]) -> PublishedImage:
+    """Add the names that the entries of manifest.json, each beside its config, give the image."""
     names = list(image.names)
-    for saved in oci_layout.parse_saved(data) if data is not None else ():
-        if parts.resolve(saved.Config) in image.configs:
+    for config, saved in listed:
+        if config in image.configs:
             names += parse_names(saved)
     return replace(image, names=tuple(dict.fromkeys(names)))
 
@@ -72,9 +77,9 @@ def _names(entry: Descriptor) -> Iterator[Reference]:
 def _collect(top: Descriptor, parts: Parts) -> PublishedImage:
     images: dict[Digest, SavedImage] = {}
     documents: dict[Digest, bytes] = {}
-    pending = [top]
+    pending = deque([top])
     while pending:
-        entry = pending.pop(0)
+        entry = pending.popleft()
         data = parts.documents.get(blob_path(entry.digest))
         if data is None or entry.digest in documents:
             continue

@@ -18,6 +18,7 @@ from sampan.oci.digest import Digest, encoded, sha256_of
 from sampan.store import oci_layout
 from sampan.store.load_members import Parts
 from sampan.store.oci_layout import InvalidArchive, SavedImage
+from sampan.store.snapshots import check_depth
 
 _CONFIG = "/json"
 _ESCAPES = ((b"<", rb"\u003c"), (b">", rb"\u003e"), (b"&", rb"\u0026"))  # as Go writes JSON
@@ -63,6 +64,7 @@ def convert_images(parts: Parts, diff_id_of: DiffIdOf) -> list[SavedImage]:
     found = []
     for old_id in _order(configs):
         below, layer = lines[configs[old_id].parent or ""], f"{old_id}/layer.tar"
+        check_depth(len(below.layers) + 1)
         line = _Line(
             (*below.diff_ids, diff_id_of(layer)),
             (*below.history, _make_entry(configs[old_id])),

@@ -29,6 +29,7 @@ LAYOUT_DOCUMENT = b'{"imageLayoutVersion":"1.0.0"}'
 
 NAME_ANNOTATION = "io.containerd.image.name"
 REF_ANNOTATION = "org.opencontainers.image.ref.name"
+MAX_ENTRIES = 10_000  # images, and names, in one archive: each costs a commit
 
 
 class InvalidArchive(InvalidArgument):
@@ -52,6 +53,13 @@ def blob_path(digest: Digest) -> str:
 
 def parse_saved(data: bytes) -> list[SavedImage]:
     try:
-        return msgspec.json.decode(data, type=list[SavedImage])
+        found = msgspec.json.decode(data, type=list[SavedImage])
     except (msgspec.DecodeError, msgspec.ValidationError) as error:
         raise InvalidArchive(f"{MANIFEST}: {error}") from error
+    check_count(sum(len(saved.RepoTags or ()) or 1 for saved in found))
+    return found
+
+
+def check_count(entries: int) -> None:
+    if entries > MAX_ENTRIES:
+        raise InvalidArchive(f"it lists more than {MAX_ENTRIES} images or names")

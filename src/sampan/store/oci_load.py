@@ -26,7 +26,7 @@ from sampan.store.load_members import LayerProgress, MemberReader, Parts, digest
 from sampan.store.load_published import PublishedImage, list_published
 from sampan.store.load_v1 import convert_images
 from sampan.store.oci_layout import InvalidArchive, SavedImage
-from sampan.store.snapshots import Snapshotter
+from sampan.store.snapshots import Snapshotter, check_depth
 from sampan.store.unpack import Unpacker
 
 _NO_BYTES = sha256_of(b"")
@@ -124,6 +124,7 @@ class ImageLoader:
             found = convert_images(parts, lambda name: self._diff_id(name, parts))
         if found is None:
             raise InvalidArchive(f"neither {oci_layout.MANIFEST} nor {oci_layout.INDEX} is in it")
+        oci_layout.check_count(len(found))
         return found
 
     def _diff_id(self, name: str, parts: Parts) -> Digest:
@@ -191,6 +192,7 @@ class ImageLoader:
     def _layers(
         self, names: Sequence[str], diff_ids: Sequence[Digest], parts: Parts
     ) -> list[Descriptor]:
+        check_depth(len(names))
         if len(names) != len(diff_ids):
             raise LengthMismatch(layers=len(names), diff_ids=len(diff_ids))
         return [

@@ -22,6 +22,7 @@ from sampan.linux.mounts import Mount
 from sampan.oci.digest import ChainId
 
 SnapshotKey = NewType("SnapshotKey", str)
+MAX_LAYERS = 500  # OVL_MAX_STACK of fs/overlayfs/params.h
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +81,19 @@ class SnapshotExists(AlreadyExists):
 class SnapshotHasChildren(Conflict):
     def __init__(self, key: str) -> None:
         super().__init__(f"snapshot {key} has dependent snapshots")
+
+
+class TooManyLayers(Conflict):
+    def __init__(self) -> None:
+        super().__init__(
+            "max depth exceeded", hint=f"the kernel mounts {MAX_LAYERS} layers at most"
+        )
+
+
+def check_depth(layers: int) -> None:
+    """Raise TooManyLayers for a stack that the kernel can't mount."""
+    if layers > MAX_LAYERS:
+        raise TooManyLayers
 
 
 class Snapshotter(Protocol):

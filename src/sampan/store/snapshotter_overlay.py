@@ -26,7 +26,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.errors import Conflict
 from sampan.lib import gotime
 from sampan.lib.log import fields
 from sampan.linux.idmap import IdMap
@@ -46,12 +45,12 @@ from sampan.store.snapshots import (
     Stage,
     StagedLayer,
     Usage,
+    check_depth,
 )
 
 log = logging.getLogger(__name__)
 
 OPTIONS = ("index=off", "metacopy=off", "redirect_dir=off")
-MAX_LAYERS = 500  # OVL_MAX_STACK of fs/overlayfs/params.h
 _EMPTY = "empty"
 _DEAD = "dead-"
 _MARK = "work/incompat/volatile"
@@ -61,11 +60,6 @@ _CHAIN = (
     " WHERE snapshots.parent IS NOT NULL)"
     " SELECT snapshots.* FROM chain JOIN snapshots USING (key) ORDER BY depth"
 )
-
-
-class TooManyLayers(Conflict):
-    def __init__(self) -> None:
-        super().__init__("max depth exceeded")
 
 
 class OverlaySnapshotter:
@@ -240,8 +234,7 @@ class OverlaySnapshotter:
 
     def mounts(self, key: str, *, volatile: bool = False, shifted: bool = False) -> list[Mount]:
         chain = self._chain(key)
-        if len(chain) > MAX_LAYERS:
-            raise TooManyLayers
+        check_depth(len(chain))
         _, _, committed, directory, *_ = chain[0]
         view = self._view if shifted else None
         root, owner = (view.root, view.ids.root) if view else (self._root, None)

@@ -9,6 +9,7 @@ from sampan.lib.dataclass import dataclass, field
 
 ANONYMOUS_LABEL = "com.docker.volume.anonymous"
 
+MAX_NAME = 255  # it names a directory
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
 
 
@@ -53,6 +54,8 @@ class DriverMismatch(Conflict):
 
 def check_name(name: str) -> None:
     """Raises InvalidVolumeName for a name that Docker refuses."""
+    if len(name) > MAX_NAME:
+        raise InvalidArgument(f"volume name must not be more than {MAX_NAME} characters")
     if len(name) == 1:
         raise InvalidArgument(
             f"create {name}: volume name is too short, "

@@ -295,8 +295,11 @@ class VolumeStore:
             return True
 
     def usage_bytes(self, volume: Volume) -> int:
-        """The disk space of the volume's content, as `du` counts it."""
-        return allocated_bytes(volume.mountpoint, below_only=True)
+        """Return the disk space of the volume's content, as `du` counts it.
+
+        A volume with options takes none here, and its server may not answer: it isn't measured.
+        """
+        return 0 if volume.options else allocated_bytes(volume.mountpoint, below_only=True)
 
     def _document(self, name: str) -> _Document | None:
         try:

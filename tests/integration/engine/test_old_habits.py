@@ -75,3 +75,26 @@ def test_programs_that_end_at_once_lose_no_exit_status(engine: Engine):
     names = [f"at-once-{status}" for status in range(1, 9)]
     assert engine.docker("wait", *names).stdout.split() == [str(one) for one in range(1, 9)]
     engine.docker("rm", *names)
+
+
+def test_a_container_at_rest_gets_other_aliases_by_connecting_again(engine: Engine):
+    engine.docker("network", "create", "again")
+    words = ("--name", "cc", "--network", "again", "-v", "/etc", "busybox", "sh", "-c")
+    engine.docker("create", "--rm", *words, "ping -c 1 other > /dev/null && readlink /etc/mtab")
+    engine.docker("network", "connect", "--alias", "other", "again", "cc")
+    assert engine.docker("start", "-a", "cc").stdout == "/proc/mounts\n"
+    engine.docker("network", "rm", "again")
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "network create {}",
+        "volume create {}",
+        "create --name {} busybox",
+    ],
+)
+def test_endless_names_are_refused_without_being_repeated(engine: Engine, words):
+    said = engine.sampan(*words.format("x" * 2000).split(), check=False).stderr
+    assert "must not be more than" in said
+    assert "x" * 2000 not in said + engine.log.read_text()

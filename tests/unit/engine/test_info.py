@@ -42,6 +42,7 @@ def test_runtimes_are_listed_with_their_arguments():
     info = codec.to_plain(system().info())
     assert info["Runtimes"]["crun"] == {"path": "/usr/bin/crun", "runtimeArgs": ["--x"]}
     assert info["DefaultRuntime"] == "crun"
+    assert info["RuncCommit"]["ID"] == f"crun {FACTS.component_versions['crun']}"
 
 
 def test_version_lists_the_engine_first():

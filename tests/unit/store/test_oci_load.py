@@ -10,7 +10,7 @@ import tarfile
 
 import pytest
 
-from sampan.errors import DataLoss, InvalidArgument
+from sampan.errors import DataLoss, InvalidArgument, SampanError
 from sampan.oci import mediatypes
 from sampan.oci.digest import chain_ids, sha256_of
 from sampan.oci.reference import parse_reference
@@ -457,3 +457,23 @@ def test_images_of_old_archives_get_the_ids_that_docker_gives_them(loader):
     assert loaded.image.id == (
         "sha256:d08996e7394bed9730ec441bb6c7d0766721afcccb64371a15b5f6963909e701"
     )
+
+
+@pytest.mark.parametrize(
+    ("images", "depth", "said"),
+    [(1, 100_000, "max depth exceeded"), (10_001, 1, "more than 10000 images or names")],
+)
+def test_an_archive_that_lists_too_much_is_refused(store, loader, images, depth, said):
+    layer = archive({"a": b"1"})
+    config = json.dumps({"rootfs": {"diff_ids": [sha256_of(layer)] * depth}}).encode()
+    listed = [{"Config": "c.json", "Layers": ["l.tar"] * depth}] * images
+    files = {"l.tar": layer, "c.json": config, "manifest.json": json.dumps(listed).encode()}
+    with pytest.raises(SampanError, match=said):
+        load(loader, archive(files))
+    assert store.images.list() == list(store.snapshotter.walk()) == []
+
+
+def test_the_names_of_members_take_bounded_memory(loader, monkeypatch):
+    monkeypatch.setattr("sampan.store.load_members.MAX_DOCUMENTS", 100_000)
+    with pytest.raises(InvalidArgument, match="names in it are too long"):
+        load(loader, archive({f"{number:04000}": b"" for number in range(30)}))

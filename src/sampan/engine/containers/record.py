@@ -118,6 +118,7 @@ class MountPoint:
     options: tuple[str, ...] = ()
     image_id: str = ""
     chain_id: str = ""
+    asked_source: str = ""  # the name of dockerd's socket, where ours stands in for it
 
 
 @dataclass(frozen=True, slots=True)

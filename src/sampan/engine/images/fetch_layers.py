@@ -1,6 +1,7 @@
 """Layers on their way in: download, digest, gunzip, diff id and extraction in one pass.
 
-A layer wanted by several pulls at once is downloaded once (`Transfers`, by digest). Its bytes go
+A layer that several pulls want from one registry is downloaded once (`Transfers`); pulls from
+different registries share nothing, so a registry that stalls delays only its own. The bytes go
 into the content store and, at the same time, into a stage of the snapshotter. The stage belongs to
 the first pull that claims it; who needs the files elsewhere unpacks the blob again. What nobody
 claimed is dropped when the last pull has left. When all are cancelled, the connection breaks or the
@@ -13,6 +14,7 @@ import hashlib
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from enum import StrEnum
+from weakref import WeakKeyDictionary
 
 from sampan.engine.images.ingesting import layer_ingest
 from sampan.engine.images.reporting import StorageFailed
@@ -62,7 +64,7 @@ class FetchedLayer:
 
 
 class LayerFetcher:
-    """One per daemon; at most `limit` downloads at once."""
+    """Downloads layers, at most `limit` at once for each pull (each has its own `Repository`)."""
 
     def __init__(
         self,
@@ -77,7 +79,8 @@ class LayerFetcher:
         self._snapshots = snapshots
         self._leases = leases
         self._workers = workers
-        self._slots = asyncio.Semaphore(limit)
+        self._limit = limit
+        self._slots: WeakKeyDictionary[Repository, asyncio.Semaphore] = WeakKeyDictionary()
         self._transfers: Transfers[LayerState, FetchedLayer] = Transfers()
 
     async def fetch(
@@ -95,7 +98,8 @@ class LayerFetcher:
         async def work(publish: Callable[[LayerState], None], held: AsyncExitStack) -> FetchedLayer:
             return await self._work(repository, layer, publish, held)
 
-        transfer = await stack.enter_async_context(self._transfers.join(layer.digest, work, watch))
+        key = f"{repository.endpoint.base} {layer.digest}"
+        transfer = await stack.enter_async_context(self._transfers.join(key, work, watch))
         return await transfer.result()
 
     async def _work(
@@ -107,9 +111,10 @@ class LayerFetcher:
     ) -> FetchedLayer:
         lease = held.enter_context(self._leases.hold())
         lease.add_content(layer.digest)
-        if self._slots.locked():
+        slots = self._slots.setdefault(repository, asyncio.Semaphore(self._limit))
+        if slots.locked():
             publish(LayerState(Phase.WAITING))
-        async with self._slots:
+        async with slots:
             if await self._workers.run(self._content.has, layer.digest):
                 publish(LayerState(Phase.COMPLETE, layer.size))
                 return FetchedLayer(None)

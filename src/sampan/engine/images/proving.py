@@ -25,6 +25,7 @@ from sampan.store.content import ContentStore, Writer
 from sampan.store.decompress import decompressed
 from sampan.store.images import ImageStore
 from sampan.store.leases import Lease
+from sampan.store.snapshots import check_depth
 
 
 class LayersMismatch(DataLoss):
@@ -46,6 +47,7 @@ class Prover:
         if await self.workers.run(self._is_known, resolved):
             return
         repository, manifest = resolved.repository, resolved.manifest
+        check_depth(len(manifest.layers))
         spec = image_config.decode(await fetch_small(repository, manifest.config))
         found = []
         for layer in manifest.layers:

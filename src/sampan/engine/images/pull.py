@@ -5,7 +5,8 @@
 Nothing is visible before the image's row; the names come last. Until then leases keep what was
 stored from gc, and a pull that fails or whose client leaves drops its stages; blobs that arrived
 whole stay until gc comes by, and parts of them for a day (fetch_layers.py), so that a second try
-finds them. Two pulls of one manifest are one. Where a mirror fails the next one is tried.
+finds them. Two pulls of one manifest from one registry share their work. If a mirror fails, the
+next one is tried.
 """
 
 import asyncio
@@ -37,7 +38,7 @@ from sampan.store.content import ContentStore
 from sampan.store.images import Image, ImageStore, NoSuchImage
 from sampan.store.ingest import IngestedLayer
 from sampan.store.leases import Lease, Leases
-from sampan.store.snapshots import Snapshotter
+from sampan.store.snapshots import Snapshotter, check_depth
 from sampan.store.unpack import Unpacker
 from sampan.wire.progress import Progress
 
@@ -225,9 +226,8 @@ class Puller:
                 resolved, publish, held.enter_context(self._leases.hold())
             )
 
-        transfer = await stack.enter_async_context(
-            self._pulls.join(resolved.manifest_blob.descriptor.digest, work, report)
-        )
+        key = f"{resolved.repository.endpoint.base} {resolved.manifest_blob.descriptor.digest}"
+        transfer = await stack.enter_async_context(self._pulls.join(key, work, report))
         return await transfer.result()
 
     async def _fetch_image(self, resolved: Resolved, report: Report, lease: Lease) -> Image:
@@ -347,5 +347,6 @@ async def end(task: asyncio.Future[None]) -> None:
 def check(spec: ImageSpec, layers: Sequence[Descriptor]) -> None:
     if spec.os not in {"", "linux"}:
         raise Unsupported(f'image operating system "{spec.os}" cannot be used on this platform')
+    check_depth(len(layers))
     if len(spec.rootfs.diff_ids) != len(layers):
         raise LayersMismatch

@@ -1,6 +1,6 @@
 """GET /images/search: asked of the registry's v1 index, the only one that can search."""
 
-from urllib.parse import urlencode
+from urllib.parse import urlencode, urlsplit
 
 import msgspec
 
@@ -10,11 +10,13 @@ from sampan.registry.client import Registries
 from sampan.registry.failures import Unreachable, read_error
 from sampan.registry.keychain import Credentials
 from sampan.registry.settings import HUB_DOMAIN, HUB_INDEX, Endpoint, endpoints
+from sampan.registry.transport import read_capped
 from sampan.wire.filters import Filters, InvalidFilter
 from sampan.wire.images import SearchResult
 
 DEFAULT_LIMIT = 25
 MAX_LIMIT = 100
+_ANSWER_BYTES = 4 << 20
 FILTERS = ("is-automated", "is-official", "stars")
 
 
@@ -58,7 +60,7 @@ class ImageSearch:
                 failure = error
                 waiting[:0] = await self._registries.reconsider(endpoint)
                 continue
-            found = _parse(body, domain)
+            found = _parse(body, endpoint.host)
             return [one for one in found if _wanted(one, filters, least_stars)]
         raise failure or Internal("no index to search in")
 
@@ -81,10 +83,10 @@ class ImageSearch:
             headers["Authorization"] = basic(credentials)
         async with transport.request("GET", url, headers=headers) as response:
             if response.status == 404:
-                raise SearchUnsupported(registry=domain)
+                raise SearchUnsupported(registry=urlsplit(url).netloc)
             if response.status != 200:
                 raise await read_error(response)
-            return await response.read()
+            return await read_capped(response, _ANSWER_BYTES)
 
 
 def _where(term: str) -> tuple[str, str]:

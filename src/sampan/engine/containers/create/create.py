@@ -40,6 +40,7 @@ from sampan.network.model import BRIDGE, HOST, NONE
 from sampan.oci.image_config import ImageRunConfig
 from sampan.oci.platform import Platform, host_platform, parse_platform, serves
 from sampan.runtime.foreign import why_not
+from sampan.runtime.placeholders import lay
 from sampan.store.images import Image, ImageStore
 from sampan.volumes.store import VolumeStore
 from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings
@@ -347,6 +348,8 @@ class Creator(ContainerVerb):
             workdir.ensure(root, container.config.WorkingDir)
         for point in container.mounts:
             if point.type == "volume" and point.copy_up:
+                if point.destination == "/etc":
+                    lay(root)  # the volume gets mtab and the other files of every container
                 source = resolve_beneath(root, point.destination)
                 if source.exists() and not (source.is_dir() or point.subpath):
                     raise InvalidArgument(

@@ -53,7 +53,8 @@ class HostBinds:
                 f"{point.source} does not exist on this host: "
                 f"the container gets what this engine has in its place, {own}"
             )
-            point = replace(point, source=str(own), create_source=False)
+            asked = point.source if point.source in DOCKER_SOCKETS else ""  # audits look for it
+            point = replace(point, source=str(own), asked_source=asked, create_source=False)
         return replace(point, propagation=self._propagation(point)), warning
 
     def _find_own(self, source: str) -> Path | None:

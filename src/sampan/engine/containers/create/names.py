@@ -10,6 +10,7 @@ from collections.abc import Callable
 from sampan.errors import InvalidArgument
 
 PATTERN = r"[a-zA-Z0-9][a-zA-Z0-9_.-]"  # as the message shows it; two characters at least
+MAX_LENGTH = 1024
 _NAME = re.compile(rf"/?{PATTERN}+")
 
 ADJECTIVES = (
@@ -52,9 +53,16 @@ class InvalidName(InvalidArgument):
 
 def check_name(name: str) -> str:
     """The name without its slash. Raises InvalidName."""
+    check_length("container name", name)
     if _NAME.fullmatch(name) is None:
         raise InvalidName(name)
     return name.removeprefix("/")
+
+
+def check_length(kind: str, name: str) -> None:
+    """Refuse a name that would swell every record, event and log line that has it."""
+    if len(name) > MAX_LENGTH:
+        raise InvalidArgument(f"{kind} must not be more than {MAX_LENGTH} characters")
 
 
 def random_name(is_taken: Callable[[str], bool]) -> str:

@@ -17,6 +17,7 @@ from typing import Protocol
 import msgspec
 
 from sampan.engine.containers.create.links import parse_link
+from sampan.engine.containers.create.names import check_length
 from sampan.engine.containers.create.validate import container_of
 from sampan.engine.containers.record import Attachment
 from sampan.errors import InvalidArgument, NotFound
@@ -92,6 +93,8 @@ async def _main(known: KnownNetworks, mode: str, found: Mapping[str, Attachment]
 def endpoint_request(
     network_id: str, asked: EndpointSettings, config: ContainerConfig, host: HostSettings
 ) -> EndpointRequest:
+    for alias in asked.Aliases or ():
+        check_length("network alias", alias)
     addressing = asked.IPAMConfig
     return EndpointRequest(
         network_id=network_id,

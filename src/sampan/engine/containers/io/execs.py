@@ -65,6 +65,7 @@ class _Exec:
     container_id: ContainerId
     config: ExecCreate
     keys: bytes
+    run_started_ns: int  # names the container's run that it belongs to
     pid: int = 0
     exit_code: int | None = None
     started: bool = False
@@ -99,7 +100,7 @@ class Execs(ContainerVerb):
         if request.User:  # it may be gone by the start, but most mistakes are told in time
             await self.workers.run(find_user, container, request.User)
         keys = parse(request.DetachKeys or DEFAULT)
-        made = _Exec(ExecId(random_id()), container.id, request, keys)
+        made = _Exec(ExecId(random_id()), container.id, request, keys, container.state.started_ns)
         if request.ConsoleSize and request.Tty:
             made.console_size = (request.ConsoleSize[0], request.ConsoleSize[1])
         self._forget_oldest()
@@ -128,9 +129,21 @@ class Execs(ContainerVerb):
         return container
 
     def _forget_oldest(self) -> None:
-        finished = [one.id for one in self._execs.values() if one.finished.is_set()]
-        for exec_id in finished[: max(0, len(finished) - KEPT_FINISHED)]:
+        """Forget the oldest execs that have ended or can't be started any more."""
+        over = [
+            one.id
+            for one in self._execs.values()
+            if one.finished.is_set() or not (one.started or self._has_run(one))
+        ]
+        for exec_id in over[:-KEPT_FINISHED]:
             del self._execs[exec_id]
+
+    def _has_run(self, this: _Exec) -> bool:
+        """Return whether the container's run for which the exec was created still goes on."""
+        if this.container_id not in self.registry:
+            return False
+        state = self.registry.get(this.container_id).state
+        return state.pid > 0 and state.started_ns == this.run_started_ns
 
     # --- start ------------------------------------------------------------------------------------
 
@@ -141,6 +154,8 @@ class Execs(ContainerVerb):
         then shows exit code 126 or 127) and LaunchFailed for the rest.
         """
         this = self._get(exec_id)
+        if not self._has_run(this):  # dockerd forgets execs at the end of a run
+            raise NoSuchExec(exec_id)
         container = await self._runnable(this.container_id)
         if this.started:
             how = "is already running" if this.running else "has already run"

@@ -74,9 +74,10 @@ class Connections:
         async with self.registry.lock_in_time(container.id):
             container = self.registry.get(container.id)
             if network.name in container.networks:
-                if not container.state.pid and _asks_nothing(asked):
-                    return  # its next start connects it, as dockerd sees it
-                raise AlreadyConnected(container.name, network.name)
+                if container.state.pid:
+                    raise AlreadyConnected(container.name, network.name)
+                if _asks_nothing(asked):  # other settings replace the earlier ones, as in dockerd
+                    return
             _check_modes(container, network)
             request = endpoint_request(network.id, asked, container.config, container.host)
             await self.service.check(request)

@@ -120,6 +120,8 @@ class Remover(ContainerVerb):
     async def _prune(self, identifier: ContainerId, room: asyncio.Semaphore) -> int | None:
         """The bytes that it had written; None if it was started or removed meanwhile."""
         async with room:
+            if identifier in self.live.starts:  # its start may hang, on a dead file server
+                return None
             try:
                 size = await self.workers.run(self.rootfs.size_bytes, identifier)
                 await self.remove(identifier)

@@ -197,7 +197,8 @@ def _by_network(key: str, values: tuple[str, ...]) -> Test:
 def _by_volume(key: str, values: tuple[str, ...]) -> Test:
     wanted = {value for value in values if value}
     return lambda one: any(
-        wanted & {point.name, point.destination, point.source} for point in one.mounts
+        wanted & {point.name, point.destination, point.source, point.asked_source}
+        for point in one.mounts
     )
 
 

@@ -73,7 +73,7 @@ def mount_view(point: MountPoint) -> MountView:
     return MountView(
         Type=point.type,
         Name=point.name,
-        Source=point.source,
+        Source=point.asked_source or point.source,
         Destination=point.destination,
         Driver=point.driver,
         Mode=point.mode,

@@ -9,7 +9,7 @@ from collections.abc import Collection
 
 from sampan.engine.containers.record import event_attributes
 from sampan.engine.containers.verb import ContainerVerb
-from sampan.errors import Conflict, Internal, InvalidArgument
+from sampan.errors import Conflict, Internal, InvalidArgument, Unavailable
 from sampan.lib.dataclass import dataclass
 from sampan.lib.needs import PS
 from sampan.linux.cgroups import CgroupLayout
@@ -38,6 +38,8 @@ def process_table(arguments: str, pids: Collection[int]) -> ProcessTable:
             done = _ps(*words)
     except FileNotFoundError as error:
         raise Internal("top needs the program ps on the host", hint=PS.hint()) from error
+    except subprocess.TimeoutExpired as error:
+        raise Unavailable(f"ps didn't answer within {LIMIT_S} s") from error
     if done.returncode:
         why = done.stderr.strip().partition("\n")[0]  # the usage follows
         raise InvalidArgument(f"ps: {why or done.returncode}")

@@ -8,6 +8,7 @@ import pytest
 from sampan.engine.containers.create import host_binds
 from sampan.engine.containers.create.host_binds import HostBinds
 from sampan.engine.containers.create.mounts import NoBindSource, parse_bind
+from sampan.engine.containers.views.parts import mount_view
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import replace
 
@@ -28,6 +29,7 @@ def test_who_asks_for_dockers_socket_gets_this_engines(binds, tmp_path, monkeypa
     point, warning = binds.settle(asked)
     assert (point.source, point.rw, point.create_source) == (str(binds.socket), False, False)
     assert str(binds.socket) in warning
+    assert mount_view(point).Source == missing
     with pytest.raises(NoBindSource):
         replace(binds, socket=None).settle(asked)
     (tmp_path / "docker.sock").touch()

@@ -244,3 +244,19 @@ def test_an_exec_in_a_container_that_ends_in_this_moment_says_so(tmp_path) -> No
                 await execs.start(made, ExecStart())
 
     asyncio.run(scenario())
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("later", [State(started_ns=1), State(pid=8, started_ns=2)])
+async def test_an_exec_belongs_to_the_run_for_which_it_was_created(tmp_path, monkeypatch, later):
+    monkeypatch.setattr(execs_module, "KEPT_FINISHED", 1)
+    one = container(state=State(pid=7, started_ns=1))
+    async with execs_of(one, SlowTask(), tmp_path) as execs:
+        first, second = [await execs.create(one.id, ExecCreate(Cmd=["x"])) for _ in range(2)]
+        await execs.registry.update(one.id, lambda _: replace(one, state=later))
+        with pytest.raises(NotFound, match="No such exec instance"):
+            await execs.start(second, ExecStart())
+        await execs.registry.update(one.id, lambda _: replace(one, state=State(pid=9)))
+        await execs.create(one.id, ExecCreate(Cmd=["x"]))
+        with pytest.raises(NotFound):
+            await execs.inspect(first)
