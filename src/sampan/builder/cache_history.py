@@ -10,9 +10,9 @@ COPY: it doesn't tell what the files are, so nothing behind the first one is fou
     classic     /bin/sh -c make            /bin/sh -c #(nop)  ENV A=b    COPY file:HASH in /
     BuildKit    RUN /bin/sh -c make # buildkit    ENV A=b                COPY . / # buildkit
 
-Of the image only the layer and the time are used:
-the configuration is the build's own. Nothing can prove that the layer is what the command makes:
-who names an image here trusts it, as with Docker, and no other image is ever looked at.
+Our own entries of COPY name the sources too (`COPY . / # dir:HASH`); the names aren't compared.
+Only the image's layer and time are used: the configuration is the build's own. Nothing proves that
+the layer is what the command makes. Who names an image here trusts it, as with Docker.
 """
 
 import re
@@ -34,6 +34,7 @@ from sampan.oci.image_config import History, ImageSpec
 from sampan.store.images import Image
 
 _BUILDKIT = "buildkit.dockerfile.v0"  # in the comments of its entries
+_COPY = re.compile(r"((?:COPY|ADD) (?:--ch(?:own|mod)=\S+ )*+).* (/.*)", re.DOTALL)
 _PORT = re.compile(r"([\d-]+)(?:/(\w+))?")  # of `80` as of `map[80/tcp:{}]`
 
 
@@ -102,6 +103,9 @@ def _words(entry: History) -> str:
     else:
         _, is_setting, setting = entry.created_by.partition(" #(nop) ")
         text = setting.strip() if is_setting else f"RUN {entry.created_by}"
+    said, _, hashed = text.rpartition(" # ")
+    if copy := _COPY.fullmatch(said):
+        return f"{copy[1]}{hashed} in {copy[2]}"
     keyword, _, ports = text.partition(" ")
     if keyword != "EXPOSE":
         return text

@@ -120,6 +120,8 @@ def test_stages(build, engine):
     )
     build(dockerfile, "-t", "t-stages")
     assert engine.docker("run", "--rm", "t-stages", "cat", "/got").stdout == "made\n"
+    history = engine.docker("history", "--no-trunc", "t-stages").stdout
+    assert " COPY --from=one /artifact /got # file:" in history
     build(dockerfile, "-t", "t-stages:one", "--target", "ONE")
     found = engine.docker("run", "--rm", "t-stages:one", "ls", "/got", check=False)
     assert found.returncode == 1

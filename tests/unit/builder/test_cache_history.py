@@ -49,3 +49,12 @@ def test_buildkits_words_mean_the_same(count):
 def test_other_steps_are_no_hit(said, step):
     image = spec([said], "buildkit.dockerfile.v0")
     assert find_next(image, ImageSpec(), record(step)) is None
+
+
+def test_a_copy_counts_by_its_files_and_destination_and_not_by_the_names_of_its_sources():
+    hashed, copy = f"dir:{'a' * 64}", f"{SHELL} #(nop) COPY --chown=1"
+    for said in (f"{copy} {hashed} in /x/ ", f"{copy} other /x/ # {hashed}"):
+        image = spec([said])
+        assert find_next(image, ImageSpec(), record(f"{copy} --from=a /b /x/ # {hashed}"))
+        assert not find_next(image, ImageSpec(), record(f"{copy} b /y/ # {hashed}"))
+        assert not find_next(image, ImageSpec(), record(f"{copy} b /x/ # dir:{'b' * 64}"))

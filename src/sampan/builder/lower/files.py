@@ -9,6 +9,7 @@ from sampan.builder.lower.stage import Lowering
 from sampan.builder.modes import parse_mode
 from sampan.builder.ops.file import FileOp, Transfer
 from sampan.builder.ops.workdir import WorkdirOp
+from sampan.lib.urlsecrets import hide_credentials
 
 
 def lower_copy(lowering: Lowering, instruction: kinds.Copy, source: Vertex) -> None:
@@ -31,6 +32,7 @@ def lower_copy(lowering: Lowering, instruction: kinds.Copy, source: Vertex) -> N
     note = f"{instruction.keyword} "
     note += f"--chown={chown} " if chown else ""
     note += f"--chmod={chmod} " if chmod else ""
+    origin = [f"--from={instruction.from_stage}"] if instruction.from_stage else []
     transfer = Transfer(
         keyword=instruction.keyword,
         wanted=Wanted(
@@ -51,6 +53,7 @@ def lower_copy(lowering: Lowering, instruction: kinds.Copy, source: Vertex) -> N
         excludes=tuple(lowering.expand(pattern) for pattern in instruction.excludes),
         linked=instruction.link,
         note=note,
+        written_sources=hide_credentials(" ".join([*origin, *instruction.sources])),
     )
     op = FileOp(
         transfer,

@@ -51,6 +51,7 @@ class Transfer:
     excludes: tuple[str, ...]
     linked: bool
     note: str
+    written_sources: str
 
 
 class FileOp:
@@ -81,7 +82,11 @@ class FileOp:
             files: dict[str, str] = {}
             hashed = await self._workers.run(content_hash, selected, files)
         text = f"#(nop) {transfer.note}{hashed} in {transfer.destination} "
-        self._record = replace(self._record, command=(*self._record.command, text))
+        shell = self._record.command
+        keyed = replace(self._record, command=(*shell, text))
+        # Names of sources stay out of the key: a stage may be renamed without a new build.
+        shown = f"{transfer.note}{transfer.written_sources} {transfer.destination} # {hashed}"
+        self._record = replace(self._record, command=(*shell, f"#(nop) {shown}"))
         key = cache_key(
             "file",
             inputs[0].identity,
@@ -89,9 +94,9 @@ class FileOp:
             chmod=transfer.chmod,
             unpack=transfer.unpack,
             linked=transfer.linked,
-            **msgspec.to_builtins(self._record),
+            **msgspec.to_builtins(keyed),
         )
-        if not transfer.linked:
+        if not transfer.linked and " /" not in transfer.destination:  # history says it all
             told = transfer.unpack is None or not transfer.wanted.is_add
             key = replace(key, record=self._record) if told else key
         apart = cache_key(
