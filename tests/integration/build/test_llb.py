@@ -1,5 +1,7 @@
 """Definitions of clients with a frontend of their own."""
 
+import json
+
 import pytest
 
 from sampan.client.api import Client
@@ -49,7 +51,7 @@ def solved(engine, context):
             Exporters=[Exporter("moby", {"name": name})],
             Cache=caches,
         )
-        offer = Offer(directories={"src": str(context)})
+        offer = Offer(directories={"src": str(context)}, caches={"c": str(context.parent / "c")})
         client = Client(Endpoint(engine.host))
         return solve(client, request, offer, on_status=lambda _: None, tick=lambda: None)
 
@@ -139,15 +141,17 @@ def test_an_action_copies_from_another_one(solved, shown):
     assert shown("t-actions", "cat", "/copied/first") == "1\n"
 
 
-def test_steps_of_definitions_are_cached_elsewhere(solved, shown, engine, tmp_path):
+def test_steps_of_definitions_are_cached_elsewhere(solved, shown, engine):
     mount = ExecMount(input=-1, dest="out", output=1)
     run = program("sh", "-c", "head -c 99 /dev/urandom | md5sum > out/random", mounts=[mount])
     ops = (IMAGE, []), (run, [0]), (files(COPY_ALL), [0, at(1, 1)])
-    entry = CacheEntry("local", {"dest": str(tmp_path), "mode": "max", "compression": "zstd"})
-    solved("t-away", *ops, caches=CacheOptions(Exports=[entry]))
+    entry = CacheEntry("local", {"dest": "c", "mode": "max", "compression": "zstd"})
+    answer = solved("t-away", *ops, caches=CacheOptions(Exports=[entry]))
     first = shown("t-away", "cat", "/random")
     engine.docker("rmi", "-f", "t-away")
     engine.docker("builder", "prune", "-af")
-    source = CacheEntry("local", {"src": str(tmp_path)})
+    source = CacheEntry(
+        "local", {"src": "c", "digest": json.loads(answer["cache.manifest"])["digest"]}
+    )
     solved("t-away", *ops, caches=CacheOptions(Imports=[source]))
     assert shown("t-away", "cat", "/random") == first

@@ -51,10 +51,12 @@ def test_a_small_cache_of_several_platforms_has_no_other_stages(engine, context)
     (context / "Dockerfile").write_text(CROSS.replace("/out /out", "/out /other"))
     both = ("build", "--platform", "linux/amd64,linux/s390x")
 
-    def written(mode):
-        target = f"type=local,dest={context.parent / mode},mode={mode}"
-        engine.sampan(*both, "--cache-to", target, context)
-        return len(list((context.parent / mode / "blobs/sha256").iterdir()))
-
-    assert written("min") == 4  # manifest, steps, a layer of each image
-    assert written("max") == 6  # and what the RUN made for each
+    small, large = context.parent / "small", context.parent / "größer"
+    targets = (
+        f"--cache-to=type=local,dest={small}",
+        f"--cache-to=type=local,dest={large},mode=max",
+    )
+    engine.sampan(*both, *targets, context)
+    # The manifest, the steps, a layer of each image; then also what the RUN made for each.
+    assert [len(list(one.glob("blobs/sha256/*"))) for one in (small, large)] == [4, 6]
+    assert (small / "index.json").read_text() != (large / "index.json").read_text()

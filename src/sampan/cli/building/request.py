@@ -6,12 +6,14 @@ from __future__ import annotations
 
 import os
 import sys
+from urllib.parse import quote
 
 from sampan.cli.building import fields
 from sampan.cli.building.attestations import list_wanted
 from sampan.cli.building.calls import question_of
 from sampan.cli.building.limits import list_limits
 from sampan.cli.command import Exit
+from sampan.client.buildkit.layout import find_cache
 from sampan.client.buildkit.session import Output
 from sampan.wire.buildkit.control import CacheEntry, CacheOptions, Exporter, SolveRequest
 
@@ -83,7 +85,9 @@ def solve_request(
         Frontend=FRONTEND,
         FrontendAttrs={**_attributes(context, flags), **_contexts(flags, sources)},
         Exporters=[] if question_of(flags) else exporters,
-        Cache=CacheOptions(Exports=_cache(flags, "cache-to"), Imports=_cache(flags, "cache-from")),
+        Cache=CacheOptions(
+            Exports=_cache(flags, "cache-to", sources), Imports=_cache(flags, "cache-from", sources)
+        ),
         Entitlements=flags.items("allow"),
         Internal=question_of(flags) is not None,  # no build: nothing for the history
     )
@@ -157,15 +161,16 @@ def _contexts(flags: Flags, sources: Sources) -> dict[str, str]:
     return found
 
 
-def _cache(flags: Flags, flag: str) -> list[CacheEntry]:
+def _cache(flags: Flags, flag: str, sources: Sources) -> list[CacheEntry]:
+    """Return the entries of --cache-to or --cache-from; add their directories to `sources`."""
     found = []
     for text in flags.items(flag):
-        try:
-            kind, attributes = fields.cache_entry(text)
-        except ValueError as error:
-            raise Exit(1, f"ERROR: --{flag}: {error}") from error
-        for name in ("src", "dest") if kind == "local" else ():
-            if attributes.get(name):  # the engine writes and reads them, somewhere else
-                attributes[name] = os.path.abspath(attributes[name])
+        kind, attributes = fields.checked(flag, fields.cache_entry)(text)
+        key = "dest" if flag == "cache-to" else "src"
+        if kind == "local" and (path := attributes.get(key)):
+            attributes[key] = quote(os.fsencode(path))  # the name travels in a header
+            sources.caches[attributes[key]] = path
+            if key == "src" and (digest := find_cache(path, attributes.get("tag", "latest"))):
+                attributes.setdefault("digest", digest)
         found.append(CacheEntry(kind, attributes))
     return found

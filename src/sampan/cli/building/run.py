@@ -25,7 +25,7 @@ from sampan.cli.building.trace import Trace
 from sampan.cli.command import Exit
 from sampan.cli.credentials import auth_of
 from sampan.cli.references import INDEX_KEY
-from sampan.client.buildkit.layout import write_index
+from sampan.client.buildkit.layout import write_cache_index, write_index
 from sampan.client.buildkit.session import Offer
 from sampan.client.buildkit.solve import make_reference, solve
 from sampan.lib.dataclass import replace
@@ -107,6 +107,7 @@ def run(context: Context, flags: Flags, source: str) -> int:
         secret = fields.checked("secret", lambda text: fields.secret(text, context.environment))
         offer = Offer(
             directories=sources.directories,
+            caches=sources.caches,
             outputs=places_of(wanted),
             secrets=dict(secret(text) for text in flags.items("secret")),
             agents=stack.enter_context(lent(dict(agent(text) for text in flags.items("ssh")))),
@@ -118,12 +119,22 @@ def run(context: Context, flags: Flags, source: str) -> int:
         answer = _solved(context, replace(request, Ref=reference), offer, trace, display)
     if question := question_of(flags):
         return show_answer(question, answer)
-    for place in offer.outputs.values():
-        if place.is_layout:
-            write_index(place.path, answer)
+    _write_indexes(request, offer, answer)
     _tell(flags, mode, trace)
     _write_results(context, flags, mode, {**answer, "buildx.build.ref": f"{NODE}/{reference}"})
     return 0
+
+
+def _write_indexes(request: SolveRequest, offer: Offer, answer: Mapping[str, str]) -> None:
+    """Write index.json of the directories that the engine has filled with blobs."""
+    for place in offer.outputs.values():
+        if place.is_layout:
+            write_index(place.path, answer)
+    for cache in request.Cache.Exports if request.Cache else ():
+        name = cache.Attrs.get("dest", "")
+        manifest = answer.get(f"cache.manifest:{name}") or answer.get("cache.manifest")
+        if manifest and name in offer.caches:
+            write_cache_index(offer.caches[name], cache.Attrs.get("tag", "latest"), manifest)
 
 
 def credentials_of(context: Context, host: str) -> tuple[str, str]:

@@ -34,6 +34,7 @@ class Sources:
     def __init__(self) -> None:
         self.attributes: dict[str, str] = {}
         self.directories: dict[str, str] = {}
+        self.caches: dict[str, str] = {}
         self.uploads: dict[str, Callable[[], Iterable[bytes]]] = {}
 
 

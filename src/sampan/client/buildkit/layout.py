@@ -1,4 +1,4 @@
-"""A build's image into a directory of the user's, as an OCI layout: `type=oci,tar=false`.
+"""Directories of the user in OCI's layout: images (`type=oci,tar=false`) and build caches.
 
     blobs/sha256/<hex>    come first, each under its name when it is whole and has that digest
     index.json            written at the end, from what the build answers; other images stay in it
@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.errors import AlreadyExists, DataLoss, InvalidArgument
+from sampan.errors import AlreadyExists, DataLoss, InvalidArgument, SampanError
 from sampan.lib.atomicfile import write_atomic
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
@@ -32,25 +32,41 @@ from sampan.store.oci_layout import (
 )
 from sampan.wire.buildkit import protobuf
 from sampan.wire.buildkit.content import (
-    EXPORT_STORE,
     STORE_HEADER,
+    ReadContentRequest,
+    ReadContentResponse,
     WriteAction,
     WriteContentRequest,
     WriteContentResponse,
 )
 
+_CHUNK = 1 << 20
 
-class LayoutSink:
-    def __init__(self, path: str) -> None:
-        self._root = Path(path)
+
+class LayoutStores:
+    """The service Content, for the directories in `paths`, by the names that the engine uses."""
+
+    def __init__(self, paths: Mapping[str, str]) -> None:
+        self._paths = paths
+
+    def _locate(self, stream: Stream, digest: str) -> Path:
+        path = self._paths.get(stream.headers.get(STORE_HEADER, ""))
+        if path is None:
+            raise InvalidArgument("no such directory")
+        return Path(path) / blob_path(parse_digest(digest))
+
+    async def give(self, stream: Stream) -> None:
+        """Send one blob to the engine: Content/Read."""
+        request = protobuf.decode(ReadContentRequest, await stream.receive() or b"")
+        with self._locate(stream, request.digest).open("rb") as source:
+            while data := source.read(_CHUNK):
+                await stream.send(protobuf.encode(ReadContentResponse(data=data)))
 
     async def take(self, stream: Stream) -> None:
         """One blob: the service Content/Write."""
-        if stream.headers.get(STORE_HEADER) != EXPORT_STORE:
-            raise InvalidArgument("no such directory")
         request = protobuf.decode(WriteContentRequest, await stream.receive() or b"")
         digest = parse_digest(request.expected)
-        target = self._root / blob_path(digest)
+        target = self._locate(stream, digest)
         if target.exists():
             raise AlreadyExists(f"{digest} is there")
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -80,14 +96,36 @@ async def _answer(stream: Stream, request: WriteContentRequest, offset: int) -> 
 
 
 def write_index(path: str, answer: Mapping[str, str]) -> None:
-    """Names move to the new image; without a name it's `latest`, as BuildKit's clients have it."""
-    root = Path(path)
+    """Enter the built image in the layout's index, under its names or else as `latest`."""
     top = msgspec.json.decode(b64decode(answer["containerimage.descriptor"]), type=Descriptor)
     names = [name for name in answer.get("image.name", "").split(",") if name]
     told = [_annotations_for(name) for name in names] or [{REF_ANNOTATION: "latest"}]
-    others = [entry for entry in _read(root) if _names_of(entry) not in told]
+    _enter(Path(path), top, told)
+
+
+def write_cache_index(path: str, tag: str, manifest: str) -> None:
+    """Enter a cache in the layout's index, if it was written; `manifest` is its descriptor."""
+    top = msgspec.json.decode(manifest, type=Descriptor)
+    if (Path(path) / blob_path(top.digest)).exists():
+        _enter(Path(path), top, [{REF_ANNOTATION: tag}])
+
+
+def find_cache(path: str, tag: str) -> str:
+    """Return the digest of the layout's cache with that tag, or with none; "" if there is none."""
+    try:
+        entries = _read(Path(path))
+    except (OSError, SampanError):
+        return ""
+    digests = {_names_of(entry).get(REF_ANNOTATION): entry.digest for entry in entries}
+    return digests.get(tag) or digests.get(None, "")
+
+
+def _enter(root: Path, top: Descriptor, names: list[dict[str, str]]) -> None:
+    """Write the index anew: the names move to `top`, other entries stay."""
+    others = [entry for entry in _read(root) if _names_of(entry) not in names]
     entries = [
-        msgspec.structs.replace(top, annotations={**(top.annotations or {}), **one}) for one in told
+        msgspec.structs.replace(top, annotations={**(top.annotations or {}), **one})
+        for one in names
     ]
     index = Index(mediaType=mediatypes.OCI_INDEX, manifests=(*others, *entries))
     write_atomic(root / LAYOUT, LAYOUT_DOCUMENT, mode=0o644)

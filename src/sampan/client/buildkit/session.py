@@ -6,7 +6,7 @@
     Secrets/GetSecret   values that the user gave, by id
     SSH/CheckAgent, ForwardAgent    agents that the user lends, by id
     Upload/Pull         a context from standard input
-    Content/Write       an image that is to be a directory, blob by blob
+    Content/Read, Write blobs of build caches, and of an image that is to be a directory
     Health/Check
 
 Nothing else of this machine can be reached through it.
@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from urllib.parse import unquote_plus
 
-from sampan.client.buildkit.layout import LayoutSink
+from sampan.client.buildkit.layout import LayoutStores
 from sampan.client.buildkit.localtree import LocalTree
 from sampan.client.buildkit.results import DirectorySink, FileSink
 from sampan.errors import InvalidArgument, NotFound
@@ -63,6 +63,7 @@ class Offer:
 
     directories: Mapping[str, str] = field(default_factory=dict)
     outputs: Mapping[int, Output] = field(default_factory=dict)
+    caches: Mapping[str, str] = field(default_factory=dict)  # directories, by `src` and `dest`
     secrets: Mapping[str, Callable[[], bytes]] = field(default_factory=dict)
     agents: Mapping[str, str] = field(default_factory=dict)
     credentials: Callable[[str], tuple[str, str]] = lambda _: ("", "")
@@ -81,9 +82,13 @@ class SessionServices:
         }
         if self._offer.outputs:
             found[wire.FILES_OUT] = self._take_result
-        layout = next((one for one in self._offer.outputs.values() if one.is_layout), None)
-        if layout is not None:
-            found[content.WRITE] = LayoutSink(layout.path).take
+        paths = {f"{content.CACHE_STORE}{name}": path for name, path in self._offer.caches.items()}
+        for output in self._offer.outputs.values():
+            if output.is_layout:
+                paths[content.EXPORT_STORE] = output.path
+        if paths:
+            stores = LayoutStores(paths)
+            found |= {content.READ: stores.give, content.WRITE: stores.take}
         if self._offer.secrets:
             found[wire.SECRET] = self._secret
         if self._offer.agents:

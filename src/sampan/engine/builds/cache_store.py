@@ -39,7 +39,7 @@ class BlobStore(Protocol):
     ) -> None: ...
 
 
-StoreOf = Callable[[str], Awaitable[BlobStore | None]]  # by path; None: it's one of this host
+StoreOf = Callable[[str], Awaitable[BlobStore]]  # by the path that the client gave
 
 
 async def write_store(

@@ -3,8 +3,7 @@
     type=inline                               inside the image that is built
     type=registry,ref=NAME[,mode=min|max]     a manifest whose config is the document of the steps;
                                               as a source also an image with an inline cache
-    type=local,src=DIR  dest=DIR,mode=        the same in a directory: the client's, if it lends it
-                                              (cache_store.py), else one of this host
+    type=local,src=DIR  dest=DIR,mode=        the same in a directory of the client (cache_store.py)
     NAME                                      an image, here or in a registry: its inline cache,
                                               else its history
     compression=, force-compression=, compression-level=     how layers are written (layer_form.py)
@@ -15,7 +14,6 @@ What a target is asked for and can't do is refused by its name, before anything 
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from pathlib import Path
 
 import msgspec
 
@@ -33,12 +31,11 @@ from sampan.builder.cache_history import ImageHistory
 from sampan.builder.cache_import import Imported, Source
 from sampan.builder.results import State
 from sampan.engine.builds.bases import CredentialSource
-from sampan.engine.builds.cache_layout import LayoutLayers, read_layout, write_layout
 from sampan.engine.builds.cache_registry import RegistryCaches
 from sampan.engine.builds.cache_store import StoreLayers, StoreOf, read_store, write_store
 from sampan.engine.builds.layer_form import parse_form
 from sampan.engine.images.layers import LayersHere
-from sampan.errors import InvalidArgument, SampanError, Unsupported
+from sampan.errors import InvalidArgument, NotFound, SampanError, Unsupported
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.gobool import BOOLEANS
 from sampan.lib.workers import Workers
@@ -217,12 +214,10 @@ class BuildCaches:
             elif target.kind == LOCAL:
                 blobs: dict[str, Descriptor] = {one.diff_id: one.blob for one in layers}
                 data = await self._workers.run(lambda: encode(document(blobs)))
-                path, found = target.get("dest"), list(blobs.values())
-                store = await stores(path)
-                if store is not None:
-                    entry = await write_store(store, data, found, self._content, self._workers)
-                    return {"cache.manifest": msgspec.json.encode(entry).decode()}
-                await self._workers.run(write_layout, Path(path), data, found, self._content)
+                store = await stores(target.get("dest"))
+                found = list(blobs.values())
+                entry = await write_store(store, data, found, self._content, self._workers)
+                return {"cache.manifest": msgspec.json.encode(entry).decode()}
         return {}
 
     def _pack(self, layers: Sequence[LocalLayer], form: Form, lease: Lease) -> list[LocalLayer]:
@@ -233,16 +228,12 @@ class BuildCaches:
     async def _sources(
         self, option: CacheOption, credentials: CredentialSource, stores: StoreOf | None
     ) -> Sequence[Source]:
-        if option.kind == LOCAL:
-            store = await stores(option.get("src")) if stores is not None else None
-            if store is not None:
-                found = await read_store(store, Digest(option.get("digest")))
-                lent = StoreLayers(store, self._here, self._content, self._workers)
-                return [Imported(found, lent)]
-            path = Path(option.get("src"))
-            document = await self._workers.run(read_layout, path)
-            layout = LayoutLayers(path, self._here, self._content, self._workers)
-            return [Imported(document, layout)]
+        if option.kind == LOCAL and stores is not None:
+            store = await stores(option.get("src"))
+            if "digest" not in option.options:
+                raise NotFound("the directory has no build cache")
+            found = await read_store(store, Digest(option.get("digest")))
+            return [Imported(found, StoreLayers(store, self._here, self._content, self._workers))]
         if option.kind not in {REGISTRY, INLINE}:
             raise CacheTypeUnsupported(option.kind)
         reference = parse_reference(option.get("ref"))

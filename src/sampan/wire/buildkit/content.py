@@ -14,6 +14,7 @@ READ = "/containerd.services.content.v1.Content/Read"
 WRITE = "/containerd.services.content.v1.Content/Write"
 STORE_HEADER = "buildkit-attachable-store-id"
 EXPORT_STORE = "export"  # where an image goes that is to be a directory
+CACHE_STORE = "local:"  # begins the names of directories with build caches
 
 
 class WriteAction(IntEnum):

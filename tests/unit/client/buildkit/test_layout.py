@@ -6,7 +6,12 @@ from base64 import b64encode
 
 import pytest
 
-from sampan.client.buildkit.layout import LayoutSink, write_index
+from sampan.client.buildkit.layout import (
+    LayoutStores,
+    find_cache,
+    write_cache_index,
+    write_index,
+)
 from sampan.errors import AlreadyExists, DataLoss, SampanError
 from sampan.oci.digest import sha256_of
 from sampan.wire.buildkit.content import EXPORT_STORE, STORE_HEADER, WriteContentRequest
@@ -34,7 +39,7 @@ class Sent:
 
 
 def take(root, *sent):
-    asyncio.run(LayoutSink(str(root)).take(Sent(*sent)))
+    asyncio.run(LayoutStores({EXPORT_STORE: str(root)}).take(Sent(*sent)))
 
 
 def test_a_blob_comes_in_pieces_and_once(tmp_path):
@@ -64,3 +69,14 @@ def test_names_move_and_other_images_stay(tmp_path):
     assert [
         (one["digest"], one["annotations"]["org.opencontainers.image.ref.name"]) for one in found
     ] == [(sha256_of(b"2"), "latest"), (sha256_of(b"3"), "1")]
+
+
+def test_a_cache_is_found_by_its_tag_or_without_any(tmp_path):
+    top = {"mediaType": "application/vnd.oci.image.manifest.v1+json", "size": 1}
+    assert find_cache(str(tmp_path), "latest") == ""
+    older = {"schemaVersion": 2, "manifests": [{**top, "digest": sha256_of(b"older")}]}
+    (tmp_path / "index.json").write_text(json.dumps(older))
+    take(tmp_path, DIGEST, DATA)
+    write_cache_index(str(tmp_path), "a", json.dumps({**top, "digest": DIGEST}))
+    write_cache_index(str(tmp_path), "b", json.dumps({**top, "digest": sha256_of(b"absent")}))
+    assert [find_cache(str(tmp_path), tag) for tag in "ab"] == [DIGEST, sha256_of(b"older")]

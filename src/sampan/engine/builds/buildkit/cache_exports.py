@@ -7,7 +7,7 @@ from sampan.builder.results import State
 from sampan.engine.builds.bases import CredentialSource
 from sampan.engine.builds.buildkit.build_call import BuildCall
 from sampan.engine.builds.cache_store import StoreOf
-from sampan.engine.builds.caches import INLINE, BuildCaches
+from sampan.engine.builds.caches import INLINE, LOCAL, BuildCaches
 from sampan.errors import SampanError
 
 
@@ -27,7 +27,7 @@ async def export_caches(
             continue
         vertex = call.vertices.begin(f"exporting cache to {target.kind}")
         try:
-            answers |= await caches.write(target, steps, states, credentials, stores)
+            answer = await caches.write(target, steps, states, credentials, stores)
         except SampanError as error:
             vertex.fail(error.message)
             if target.may_fail:
@@ -35,4 +35,7 @@ async def export_caches(
                 continue
             raise
         vertex.done()
+        answers |= answer
+        if answer and sum(one.kind == LOCAL for one in call.exports) > 1:  # BuildKit knows of one
+            answers[f"cache.manifest:{target.get('dest')}"] = answer["cache.manifest"]
     return answers

@@ -4,15 +4,17 @@ Clients keep build caches (`type=local`) and OCI layouts so: we hand blobs over,
 index of the directory themselves, from what the build answers.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import suppress
 
-from sampan.engine.builds.cache_store import BlobStore
-from sampan.errors import DataLoss
+from sampan.engine.builds.buildkit.sessions import Sessions
+from sampan.engine.builds.cache_store import BlobStore, StoreOf
+from sampan.errors import DataLoss, Unsupported
 from sampan.oci.digest import Digest
 from sampan.rpc.calls import Caller, CallFailed
 from sampan.wire.buildkit.common import Code
 from sampan.wire.buildkit.content import (
+    CACHE_STORE,
     READ,
     STORE_HEADER,
     WRITE,
@@ -24,7 +26,6 @@ from sampan.wire.buildkit.content import (
 from sampan.wire.buildkit.protobuf import decode, encode
 
 CHUNK_BYTES = 1 << 20
-_LOCAL = "local:"  # begins the names of directories with caches
 
 
 class ClientStore:
@@ -88,15 +89,14 @@ class _Exists(Exception):
     pass
 
 
-def cache_stores(
-    caller_of_build: Callable[[], Awaitable[Caller]] | None,
-) -> Callable[[str], Awaitable[BlobStore | None]]:
-    """By the path of a cache. None: the client lends none, and the path is one of this host."""
+def cache_stores(sessions: Sessions, session: str) -> StoreOf:
+    """Return a function that opens the client's cache directories, or raises Unsupported."""
 
-    async def find(path: str) -> BlobStore | None:
-        if caller_of_build is None:
-            return None
-        caller = await caller_of_build()
-        return ClientStore(caller, f"{_LOCAL}{path}") if caller.supports(WRITE) else None
+    async def find(path: str) -> BlobStore:
+        caller = await sessions.get(session) if session else None
+        if caller is None or not caller.supports(WRITE):
+            text = "build caches of type local need a client that lends the directory"
+            raise Unsupported(text, hint="upgrade the client")
+        return ClientStore(caller, f"{CACHE_STORE}{path}")
 
     return find

@@ -130,7 +130,7 @@ class _Run:
             call,
             borrowed=borrowed,
             downloader=downloader,
-            stores=cache_stores(self._caller_of_build if call.session else None),
+            stores=cache_stores(sessions, call.session),
         )
 
     async def build(self, scratch: Path) -> FrontendResult:
@@ -285,6 +285,3 @@ class _Run:
             space_of(self._options.build_args),
             self._options.shared_keys.get(directory, ""),
         )
-
-    async def _caller_of_build(self) -> Caller:
-        return await self._sessions.get(self._call.session)

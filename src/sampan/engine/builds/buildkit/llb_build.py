@@ -123,7 +123,7 @@ class LlbBuilds:
             )
 
     def _stores(self, call: BuildCall) -> StoreOf:
-        return cache_stores((lambda: self.sessions.get(call.session)) if call.session else None)
+        return cache_stores(self.sessions, call.session)
 
     def _client_files(self, definition: Definition, call: BuildCall, scratch: Path) -> ClientFiles:
         """Sources may name another session than the build's."""
