@@ -2,48 +2,27 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
-
-from sampan.builder.executor import (
-    ExecStep,
-    HeldContainer,
-    OnOutput,
-    StepExecutor,
-    StepSession,
-)
-from sampan.wire.containers import HostSettings
+from contextlib import ExitStack, asynccontextmanager
 
 
-class BoundedExecutor:
-    """See executor.StepExecutor."""
+class StepSlots:
+    """Lets `limit` programs run at once.
 
-    def __init__(self, executor: StepExecutor, limit: int) -> None:
-        self._executor = executor
+    A program that has run for `hold_s` no longer counts, so that programs that never end don't
+    stop all other builds. With None it counts to its end.
+    """
+
+    def __init__(self, limit: int, hold_s: float | None = None) -> None:
         self._slots = asyncio.Semaphore(limit)
-
-    def session(self, host: HostSettings) -> AbstractAsyncContextManager[StepSession]:
-        return self._session(self._executor.session(host))
+        self._hold_s = hold_s
 
     @asynccontextmanager
-    async def _session(
-        self, inner: AbstractAsyncContextManager[StepSession]
-    ) -> AsyncIterator[StepSession]:
-        async with inner as session:
-            yield _BoundedSession(session, self._slots)
-
-
-class _BoundedSession:
-    def __init__(self, session: StepSession, slots: asyncio.Semaphore) -> None:
-        self._session = session
-        self._slots = slots
-
-    async def run(self, step: ExecStep, output: OnOutput) -> int:
-        """One that talks to the builder waits for steps of its own: it takes no slot."""
-        if step.talk is not None:
-            return await self._session.run(step, output)
-        async with self._slots:
-            return await self._session.run(step, output)
-
-    def hold(self, step: ExecStep) -> AbstractAsyncContextManager[HeldContainer]:
-        """Somebody types there: no slot either."""
-        return self._session.hold(step)
+    async def take(self) -> AsyncIterator[None]:
+        """Wait for a free slot, and hold it until the context is left or `hold_s` has passed."""
+        await self._slots.acquire()
+        with ExitStack() as slot:
+            slot.callback(self._slots.release)
+            if self._hold_s is not None:
+                timer = asyncio.get_running_loop().call_later(self._hold_s, slot.close)
+                slot.callback(timer.cancel)
+            yield

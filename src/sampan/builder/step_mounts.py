@@ -131,7 +131,7 @@ class StepMounts:
             return
         async with AsyncExitStack() as stack:
             own = await self._own_directory(stack)
-            for number, one in enumerate(planned):
+            for number, one in enumerate(sorted(planned, key=_rank)):
                 source = inputs[one.source] if one.source else None
                 if one.output is not None:
                     found = await self._kept(ready, one, source, own / str(number), stack)
@@ -307,6 +307,13 @@ class StepMounts:
         owner, ids = (mount.uid or 0, mount.gid or 0), self._workspaces.ids
         os.chown(path, *(ids.outside(*owner) if ids else owner))
         path.chmod(mode if mount.mode is None else mount.mode & 0o7777)
+
+
+def _rank(planned: PlannedMount) -> tuple[bool, str]:
+    """Sort cache mounts by id, so that two steps never wait for each other's locked cache, and
+    last, so that none is held while the client is asked for a secret."""
+    is_cache = planned.mount.kind is MountKind.CACHE
+    return is_cache, planned.mount.id if is_cache else ""
 
 
 def _is_plain(mount: RunMount, source: Result | None) -> bool:

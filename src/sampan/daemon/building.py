@@ -5,7 +5,7 @@ import os
 from sampan.builder.cache import BuildCache
 from sampan.builder.cache_mounts import CacheMounts
 from sampan.builder.context_copies import ContextCopies
-from sampan.builder.parallelism import BoundedExecutor
+from sampan.builder.parallelism import StepSlots
 from sampan.daemon.collecting import collect_cache, default_bound
 from sampan.daemon.core import Core
 from sampan.daemon.images import Images
@@ -47,6 +47,8 @@ from sampan.server.routers.buildkit import BuildKitRouter
 from sampan.server.routes import Route
 from sampan.store.oci_save import ImageSaver
 
+_SLOT_S = 30.0  # a program that runs longer no longer counts against the default bound
+
 
 @dataclass(frozen=True, slots=True)
 class Building:
@@ -61,6 +63,7 @@ async def make_builds(
 ) -> Building:
     """Also ends and removes what builds of an earlier daemon left."""
     storage, workers = core.storage, core.workers
+    limit = core.config.builder.max_parallelism
     executor = BuildExecutor(
         networks=parts.network,
         find_process=make_finder(core.containers),
@@ -73,11 +76,11 @@ async def make_builds(
         private_cgroupns=parts.layout.docker_version == "2",
         userns=parts.remapping.userns,
         tasks=parts.tasks,
+        slots=StepSlots(limit) if limit else StepSlots(2 * (os.cpu_count() or 1), _SLOT_S),
     )
     cache_mounts = CacheMounts(core.instance.data_root / "cache-mounts", workers)
     copies = ContextCopies(core.instance.data_root / "contexts", workers)
     cache = BuildCache(storage.documents("buildcache"), storage.images, workers)
-    limit = core.config.builder.max_parallelism or 2 * (os.cpu_count() or 1)
     builds = Builds(
         images=storage.images,
         content=storage.content,
@@ -85,7 +88,7 @@ async def make_builds(
         leases=storage.leases,
         cache=cache,
         puller=images.puller,
-        executor=BoundedExecutor(executor, limit),
+        executor=executor,
         cache_mounts=cache_mounts,
         context_copies=copies,
         tagger=images.tagger,

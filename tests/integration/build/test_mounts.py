@@ -183,3 +183,13 @@ def _wait_until(what):
     while not what():
         assert time.monotonic() < deadline
         time.sleep(0.1)
+
+
+def test_steps_that_lock_two_caches_in_either_order_dont_wait_for_each_other(built):
+    one, two = (f"--mount=type=cache,sharing=locked,target=/{name}" for name in ("one", "two"))
+    done = built(
+        f"FROM busybox AS a\nRUN {one} {two} touch /a\n"
+        f"FROM busybox AS b\nRUN {two} {one} touch /b\n"
+        "FROM a\nCOPY --from=b /b /\n"
+    )
+    assert "Successfully built" in done.stdout

@@ -2,6 +2,8 @@
 
 import http.server
 import json
+import socket
+import subprocess
 import threading
 
 import pytest
@@ -9,6 +11,7 @@ import pytest
 from integration.build.test_git_sources import commit, git
 from integration.build.test_posted_contexts import context as packed
 from integration.build.test_posted_contexts import posted
+from integration.harness import SAMPAN
 
 pytestmark = pytest.mark.integration
 
@@ -84,3 +87,14 @@ def test_a_context_in_the_request_needs_no_session(engine, shown):
     assert status == 200
     assert told[-1]["id"] == "moby.image.id", json.dumps(told[-1])
     assert shown("t-sessionless", "cat", "/f") == "posted\n"
+
+
+def test_a_fetch_that_stalls_ends_with_its_build(engine, context):
+    (context / "Dockerfile").write_text("FROM scratch\nCOPY --from=far / /\n")
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        far = f"far=http://127.0.0.1:{server.getsockname()[1]}/x.git"
+        words = [SAMPAN, "-H", engine.host, "build", "-q", "--build-context", far, context]
+        with subprocess.Popen(words) as client, server.accept()[0] as asked:
+            client.kill()
+            with asked.makefile("rb") as request:
+                assert request.read().startswith(b"GET /x.git")  # to the connection's end

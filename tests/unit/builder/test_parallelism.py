@@ -1,44 +1,36 @@
 """No more programs at once than the bound says."""
 
 import asyncio
-from contextlib import asynccontextmanager
-from pathlib import Path
 
-from sampan.builder.executor import ExecStep
-from sampan.builder.parallelism import BoundedExecutor
-from sampan.wire.containers import HostSettings
+from sampan.builder.parallelism import StepSlots
 
 
-class Counting:
-    """An executor whose programs run for a few turns of the event loop."""
+async def count_most(slots):
+    """Return how many of eight programs ran at once."""
+    running, most = set(), 0
 
-    def __init__(self):
-        self.now = self.most = 0
-
-    @asynccontextmanager
-    async def session(self, host):
-        yield self
-
-    async def run(self, step, output):
-        self.now += 1
-        self.most = max(self.most, self.now)
-        for _ in range(5):
+    async def program(number):
+        nonlocal most
+        async with slots.take():
+            running.add(number)
+            most = max(most, len(running))
             await asyncio.sleep(0)
-        self.now -= 1
-        return 3
+            running.remove(number)
+
+    await asyncio.gather(*map(program, range(8)))
+    return most
 
 
-def test_the_bound_is_of_all_builds_together_and_is_used():
-    counting = Counting()
+def test_the_bound_holds_and_is_used():
+    assert asyncio.run(count_most(StepSlots(3))) == 3
 
-    async def build(executor):
-        step = ExecStep(id="a", rootfs=Path("/"), argv=("x",), env={}, cwd="/", user="")
-        async with executor.session(HostSettings()) as session:
-            return await asyncio.gather(*(session.run(step, None) for _ in range(4)))
 
-    async def builds():
-        executor = BoundedExecutor(counting, 3)
-        return await asyncio.gather(build(executor), build(executor))
+def test_a_program_that_never_ends_gives_up_its_slot_once():
+    async def main():
+        slots = StepSlots(1, hold_s=0)
+        async with slots.take(), slots.take():
+            pass
+        slots._hold_s = None
+        return await count_most(slots)
 
-    assert asyncio.run(builds()) == [[3] * 4] * 2
-    assert counting.most == 3
+    assert asyncio.run(main()) == 1

@@ -13,7 +13,7 @@ import os
 import shutil
 from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -28,6 +28,7 @@ from sampan.builder.executor import (
     StepMount,
     StepSession,
 )
+from sampan.builder.parallelism import StepSlots
 from sampan.engine.builds.held import Container, HeldTasks
 from sampan.engine.builds.insecure import insecure_devices
 from sampan.engine.builds.network import BuildNetwork, FindProcess, Joined, Networks
@@ -81,7 +82,9 @@ class BuildExecutor:
         private_cgroupns: bool,
         userns: UserNamespace | None = None,
         tasks: TaskService,
+        slots: StepSlots,
     ) -> None:
+        self.slots = slots
         self._networks = networks
         self._find_process = find_process
         self._facts = facts
@@ -314,17 +317,21 @@ def _spec_mount(mount: StepMount) -> SpecMount:
     return SpecMount("bind", str(mount.source), mount.target, (*_BIND, *options))
 
 
+@dataclass(frozen=True, slots=True)
 class _Session:
-    def __init__(self, executor: BuildExecutor, host: HostSettings, network: BuildNetwork) -> None:
-        self._executor = executor
-        self._host = host
-        self._network = network
+    """See executor.StepSession."""
+
+    executor: BuildExecutor
+    host: HostSettings
+    network: BuildNetwork
 
     async def run(self, step: ExecStep, output: OnOutput) -> int:
-        return await self._executor.run(step, self._host, self._network, output)
+        # A frontend waits for steps of its own, so it takes no slot.
+        async with self.executor.slots.take() if step.talk is None else nullcontext():
+            return await self.executor.run(step, self.host, self.network, output)
 
     def hold(self, step: ExecStep) -> AbstractAsyncContextManager[HeldContainer]:
-        return self._executor.hold(step, self._host, self._network)
+        return self.executor.hold(step, self.host, self.network)
 
 
 @dataclass(frozen=True, slots=True)

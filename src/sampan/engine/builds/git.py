@@ -33,6 +33,7 @@ _BRANCHES = "refs/heads/"
 _NO_REF = "couldn't find remote ref"
 _NOT_SHALLOW = "does not support shallow"
 _AGENT = "default"
+_PATIENCE = ("http.lowSpeedLimit=1", "http.lowSpeedTime=300")  # as for downloads: remote.READ_S
 _STORE, _CONFIG = "credentials", ".gitconfig"  # by this name old versions of git find it, too
 # Best effort for submodules, as BuildKit and GitHub's own checkout have it.
 _SHARED_SCOPES = ("https://github.com/", "https://www.github.com/")
@@ -134,7 +135,10 @@ class GitClones:
         program = Git(
             repository,
             home=home,
-            settings=[f"credential.helper=store --file={shlex.quote(str(home / _STORE))}"],
+            settings=[
+                f"credential.helper=store --file={shlex.quote(str(home / _STORE))}",
+                *_PATIENCE,
+            ],
             config_file=str(home / _CONFIG),
             agent=agent,
         )

@@ -1,12 +1,12 @@
-"""From a running build to the stream of objects that its client reads.
+"""Turns a running build into the stream of objects that a classic client reads.
 
-The build runs in a task of its own; when the reader leaves, the task is cancelled and its end
-awaited. A reader that is far behind holds the build up (`ready`), not memory. What fails before the
-first object is raised, so that it becomes an HTTP status; later failures are the last object.
+The build runs in a task of its own; when the reader leaves, the task is cancelled and awaited. A
+slow reader holds programs up; while a reader has stalled, their output is left out. A failure
+before the first object is raised, so that it becomes an HTTP status; a later one comes last.
 
-Stages run side by side, but this protocol's clients know one step after the other: what a stage
-tells is held back until all stages before it in the file have ended. When the build fails, the
-failing stage is told, and nothing more of those that were cancelled for it.
+Stages run side by side, but these clients expect one step after the other: a stage's events are
+held back until all earlier stages have ended. Its programs don't wait for that, since an earlier
+stage may need their slot or cache mount. Of a failed build, cancelled stages are not shown.
 """
 
 import asyncio
@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 
 from sampan.builder import progress
+from sampan.engine.builds.backpressure import ReaderPace
 from sampan.engine.builds.rendering import Message, Renderer, failure
 from sampan.engine.images.reporting import StorageFailed
 from sampan.errors import Internal, SampanError
@@ -22,8 +23,10 @@ from sampan.lib.tasks import read_while
 
 log = logging.getLogger(__name__)
 
-_WAITING = 1000  # objects: then programs wait before they write more
-_HELD_BACK_BYTES = 1 << 20  # of a stage whose turn has not come: then its programs wait
+_UNREAD_BYTES = 256 << 10  # then programs wait before they write more
+_HELD_BACK_BYTES = 8 << 20  # of a stage whose turn has not come: then its oldest output is dropped
+_KEPT_MESSAGES = 10_000  # of a quiet build
+_LEFT_OUT = progress.Notice("[some output was left out]\n")
 _EVENT_BYTES = 256  # what an event counts beside its output
 
 
@@ -33,11 +36,12 @@ class Messages:
     def __init__(self, *, quiet: bool) -> None:
         self._renderer = Renderer()
         self._quiet = quiet
-        self._kept: deque[Message] = deque(maxlen=10 * _WAITING)
+        self._kept: deque[Message] = deque(maxlen=_KEPT_MESSAGES)
         self._items: deque[Message] = deque()
         self._changed = asyncio.Event()
-        self._room = asyncio.Event()
-        self._room.set()
+        self._pace = ReaderPace()
+        self._unread_bytes = 0
+        self._is_leaving_out = False
         self._begun = False  # something was read
         self._ended = False
         self._stages: deque[StageMessages] = deque()  # the first one's turn it is
@@ -54,6 +58,13 @@ class Messages:
         return stage
 
     def tell(self, renderer: Renderer, event: progress.Event) -> None:
+        """Render an event for the reader; programs' output is left out while it has stalled."""
+        if isinstance(event, progress.Output):
+            was_leaving_out, self._is_leaving_out = self._is_leaving_out, self._pace.is_stalled
+            if self._is_leaving_out:
+                if was_leaving_out:
+                    return
+                event = _LEFT_OUT
         for message in renderer.render(event):
             if self._quiet:
                 self._kept.append(message)
@@ -68,13 +79,12 @@ class Messages:
                 self._stages[0].begin_turn()
 
     async def ready(self) -> None:
-        await self._room.wait()
+        await self._pace.wait_while(lambda: self._unread_bytes > _UNREAD_BYTES)
 
     def put(self, message: Message) -> None:
         """Past `quiet`."""
         self._items.append(message)
-        if len(self._items) >= _WAITING:
-            self._room.clear()
+        self._unread_bytes += _weigh(message)
         self._changed.set()
 
     def fail(self, error: SampanError) -> None:
@@ -102,8 +112,9 @@ class Messages:
         while True:
             while self._items:
                 self._begun = True
+                self._unread_bytes -= _weigh(self._items[0])
+                self._pace.note_read()
                 yield self._items.popleft()
-            self._room.set()
             if self._ended:
                 return
             self._changed.clear()
@@ -118,7 +129,7 @@ class StageMessages:
         self._renderer = Renderer()
         self._held: deque[progress.Event] = deque()
         self._held_bytes = 0
-        self._turn = asyncio.Event()
+        self._has_turn = False
         self.ended = False
         self.failed = False
 
@@ -126,13 +137,10 @@ class StageMessages:
         if isinstance(event, progress.StepFailed):
             self.failed = self.failed or not event.cancelled
             return
-        if self._turn.is_set():
+        if self._has_turn:
             self._owner.tell(self._renderer, event)
         else:
-            self._held.append(event)
-            self._held_bytes += _EVENT_BYTES
-            if isinstance(event, progress.Output):
-                self._held_bytes += len(event.data)
+            self._hold_back(event)
         if isinstance(event, progress.StageFinished):
             self.ended = True
             self._owner.stage_ended()
@@ -143,15 +151,32 @@ class StageMessages:
         return self.failed and bool(self._held)
 
     async def ready(self) -> None:
-        if self._held_bytes >= _HELD_BACK_BYTES:
-            await self._turn.wait()
-        if self._turn.is_set():
+        if self._has_turn:
             await self._owner.ready()
 
+    def _hold_back(self, event: progress.Event) -> None:
+        self._held.append(event)
+        if isinstance(event, progress.Output):
+            self._held_bytes += _EVENT_BYTES + len(event.data)
+        if self._held_bytes <= _HELD_BACK_BYTES:
+            return
+        earlier: list[progress.Event] = []
+        while self._held_bytes > _HELD_BACK_BYTES // 2:
+            oldest = self._held.popleft()
+            if isinstance(oldest, progress.Output):
+                self._held_bytes -= _EVENT_BYTES + len(oldest.data)
+            elif oldest is not _LEFT_OUT:
+                earlier.append(oldest)
+        self._held.extendleft([_LEFT_OUT, *reversed(earlier)])
+
     def begin_turn(self) -> None:
-        self._turn.set()
+        self._has_turn = True
         while self._held:
             self._owner.tell(self._renderer, self._held.popleft())
+
+
+def _weigh(message: Message) -> int:
+    return _EVENT_BYTES + len(message.get("stream", ""))
 
 
 def read_build(

@@ -90,7 +90,7 @@ class UrlDownloader:
             return await self.clone(git, keep_git_dir=keep_git_dir, checksum="")
         if not url.startswith(("http://", "https://")):
             raise BadRemote(url)
-        path = self._scratch / "remote-context"
+        path = self._scratch / f"context-{random_id()[:12]}"
         await self._fetch_allowed(url, path)
         return path
 

@@ -3,6 +3,7 @@
 import asyncio
 
 from sampan.builder import progress
+from sampan.engine.builds import backpressure
 from sampan.engine.builds.messages import Messages, read_build
 from sampan.errors import InvalidArgument
 
@@ -66,21 +67,42 @@ def test_quiet_tells_only_the_failing_stage_too():
     assert texts(collect(work, quiet=True)) == ["Step 3/9 : S3\n"]
 
 
-def test_a_stage_that_is_held_back_and_writes_much_waits_for_its_turn():
+def test_a_stage_that_is_held_back_never_waits_for_its_turn_and_keeps_its_newest_output():
+    """The stage before it may wait for its slot, or for its locked cache."""
+
     async def work(messages: Messages):
         first, second = messages.stage(0), messages.stage(1)
-
-        async def write():
-            for _ in range(10_000):
-                second(progress.Output(b"x"))
-                await second.ready()
-            second(progress.StageFinished("sha256:b"))
-
-        writing = asyncio.ensure_future(write())
-        for _ in range(20_000):
-            await asyncio.sleep(0)
-        assert not writing.done()
+        second(started(3))
+        for number in range(300):
+            second(progress.Output(f"{number:<65536}".encode()))
+            await second.ready()
         first(progress.StageFinished("sha256:a"))
-        await writing
 
-    assert len(texts(collect(work))) == 10_000
+    step, notice, *kept = texts(collect(work))
+    assert (step, notice) == ("Step 3/9 : S3\n", "[some output was left out]\n")
+    assert [int(text) for text in kept] == list(range(300 - len(kept), 300))
+    assert 60 < len(kept) < 130
+
+
+def test_a_reader_that_has_stalled_holds_no_program_up(monkeypatch):
+    monkeypatch.setattr(backpressure, "PATIENCE_S", 0)
+
+    async def main():
+        messages = Messages(quiet=False)
+        for _ in range(300):
+            messages(progress.Output(b"x" * 65536))
+            await messages.ready()
+        messages.end()
+        return texts([one async for one in messages.items()])
+
+    *kept, notice = asyncio.run(main())
+    assert (len(kept), notice) == (4, "[some output was left out]\n")
+
+
+def test_a_reader_that_reads_loses_nothing():
+    async def work(messages: Messages):
+        for _ in range(300):
+            messages(progress.Output(b"x" * 65536))
+            await messages.ready()
+
+    assert len(texts(collect(work))) == 300

@@ -63,7 +63,7 @@ class ClientFiles:
         self._copy_of = copy_of
         self._vertices = vertices
         self._scratch = scratch
-        self._stack = ExitStack()
+        self.stack = ExitStack()
 
     def __enter__(self) -> Self:
         return self
@@ -74,7 +74,7 @@ class ClientFiles:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        self._stack.close()
+        self.stack.close()
 
     async def dockerfile(self, directory: str, name: str) -> DockerfileText:
         """Raises DockerfileMissing, EmptyDockerfile."""
@@ -110,7 +110,7 @@ class ClientFiles:
     ) -> ContextTree:
         copy = await self._copy_of(directory)
         if copy is not None:
-            self._stack.callback(copy.close)
+            self.stack.callback(copy.close)
         return await self._fetch(
             title, "transferring context:", directory, only, without, within=within, copy=copy
         )
@@ -151,7 +151,7 @@ class ClientFiles:
         except asyncio.CancelledError:
             vertex.fail("context canceled")
             raise
-        self._stack.enter_context(tree)
+        self.stack.enter_context(tree)
         vertex.status(label, current=size_bytes, done=True, name="transferring")
         vertex.done()
         return tree

@@ -40,6 +40,7 @@ KEPT = 50
 _RECORD = "record"
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _LENGTH_BYTES = 4
+_UNREAD_EVENTS = 1000  # a listener that is so far behind misses further ones
 
 log = logging.getLogger(__name__)
 
@@ -100,7 +101,7 @@ class BuildHistory:
         self, *, reference: str = "", active: bool = False, stays: bool = False, limit: int = 0
     ) -> AsyncIterator[HistoryEvent]:
         """Records of all builds or of one, the youngest first; with `stays` also what comes."""
-        queue = asyncio.Queue[HistoryEvent]()
+        queue = asyncio.Queue[HistoryEvent](_UNREAD_EVENTS)
         self._listeners.add(queue)
         try:
             async with self._saving:
@@ -148,7 +149,8 @@ class BuildHistory:
 
     def _tell(self, kind: HistoryEventType, record: HistoryRecord) -> None:
         for queue in self._listeners:
-            queue.put_nowait(HistoryEvent(kind, record))
+            with suppress(asyncio.QueueFull):
+                queue.put_nowait(HistoryEvent(kind, record))
 
     def _folder(self, reference: str) -> Path:
         return self._root / hashlib.sha256(reference.encode()).hexdigest()

@@ -23,7 +23,7 @@ from sampan.engine.builds.buildkit.context import ClientFiles, FetchedContext
 from sampan.engine.builds.builds import remote_context
 from sampan.engine.builds.remote import UrlDownloader
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, field
 from sampan.lib.urlsecrets import hide_credentials
 from sampan.lib.workers import Workers
 from sampan.oci.digest import Digest
@@ -73,27 +73,24 @@ def is_result(definition: Definition) -> bool:
     return len(named) == 1 and len(definition.ops) == len(sources)
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class RemoteContext:
-    """See ops.source.Context. What was fetched lies in the build's scratch directory."""
+    """See ops.source.Context. A repository or an archive, which lives as long as `files`."""
 
-    def __init__(
-        self, url: str, downloader: UrlDownloader, scratch: Path, workers: Workers
-    ) -> None:
-        self._url = url
-        self._downloader = downloader
-        self._scratch = scratch
-        self._workers = workers
-        self._fetching: asyncio.Future[Tree] | None = None
+    url: str
+    owner: "NamedContexts"
+    files: ClientFiles
+    _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _tree: Tree | None = None
 
     async def tree(self, *, whole: bool) -> Tree:
-        if self._fetching is None:
-            self._fetching = asyncio.ensure_future(self._fetch())
-        return await asyncio.shield(self._fetching)
-
-    async def _fetch(self) -> Tree:
-        path = await self._downloader.context(self._url)
-        tree, _ = await self._workers.run(remote_context, path, self._scratch, "")
-        return tree
+        owner = self.owner
+        async with self._lock:
+            if self._tree is None:
+                path = await owner.downloader.context(self.url)
+                tree, _ = await owner.workers.run(remote_context, path, owner.scratch, "")
+                self._tree = self.files.stack.enter_context(tree)
+            return self._tree
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -119,7 +116,7 @@ class NamedContexts:
         if value.startswith(_INPUT):
             return NamedState(self.result(value.removeprefix(_INPUT)))
         if parse_git_url(value) is not None or value.startswith(("http://", "https://")):
-            return NamedFiles(RemoteContext(value, self.downloader, self.scratch, self.workers))
+            return NamedFiles(RemoteContext(value, self, files))
         shown = hide_credentials(value)
         raise Unsupported(f"the named context {name}={shown} is not supported by this engine")
 

@@ -1,15 +1,17 @@
 """What a build tells its watchers: a log in memory, read from its start by any number of them.
 
 The newest updates are kept, so that a client that asks for the status a little late misses
-nothing. While a watcher is far behind, `ready` holds programs up; without a watcher the oldest
-updates are dropped. Limits are in bytes of program output: everything else is small.
+nothing. While a watcher is far behind, `ready` holds programs up; without a watcher, or with one
+that has stalled, the oldest updates are dropped. Limits count bytes of program output.
 """
 
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator
+from functools import partial
 
-from sampan.lib.dataclass import dataclass
+from sampan.engine.builds.backpressure import ReaderPace
+from sampan.lib.dataclass import dataclass, field
 from sampan.wire.buildkit.control import StatusResponse
 
 KEPT_BYTES = 4 << 20
@@ -18,12 +20,13 @@ BEHIND_BYTES = 1 << 20  # unread output at which whoever writes must wait
 _UPDATE_BYTES = 256  # what an update counts beside its output
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Reader:
-    """How far it is: `update` counts from the log's start, `offset` in bytes."""
+    """A watcher's position: `update` counts from the log's start, `offset` is in bytes."""
 
     update: int
     offset: int
+    pace: ReaderPace = field(default_factory=ReaderPace)
 
 
 class StatusLog:
@@ -34,10 +37,9 @@ class StatusLog:
         self._first = 0  # the number of the oldest that is kept
         self._kept_bytes = 0
         self._written_bytes = 0
-        self._positions: dict[int, _Reader] = {}
+        self._readers: set[_Reader] = set()
         self._ended = False
         self._changed = asyncio.Event()
-        self._read = asyncio.Event()
 
     def add(self, update: StatusResponse) -> None:
         size = _UPDATE_BYTES + sum(len(one.msg) for one in update.logs)
@@ -58,16 +60,14 @@ class StatusLog:
         self._wake()
 
     async def ready(self) -> None:
-        """Wait while the slowest watcher is far behind."""
-        while self._positions and self._written_bytes - self._slowest() > BEHIND_BYTES:
-            self._read.clear()
-            await self._read.wait()
+        """Wait while a watcher is far behind, unless it has stalled."""
+        for reader in list(self._readers):
+            await reader.pace.wait_while(partial(self._is_behind, reader))
 
     async def watch(self) -> AsyncIterator[StatusResponse]:
         """Everything that is kept, then what comes, until the end."""
         reader = _Reader(self._first, self._written_bytes - self._kept_bytes)
-        key = id(reader)
-        self._positions[key] = reader
+        self._readers.add(reader)
         try:
             while True:
                 if reader.update < self._first:  # it was so slow that something is lost
@@ -77,19 +77,18 @@ class StatusLog:
                     update, size = self._updates[reader.update - self._first]
                     reader.update += 1
                     reader.offset += size
-                    self._read.set()
+                    reader.pace.note_read()
                     yield update
                 elif self._ended:
                     return
                 else:
-                    changed = self._changed
-                    await changed.wait()
+                    await self._changed.wait()
         finally:
-            del self._positions[key]
-            self._read.set()
+            self._readers.remove(reader)
+            reader.pace.note_read()
 
-    def _slowest(self) -> int:
-        return min(reader.offset for reader in self._positions.values())
+    def _is_behind(self, reader: _Reader) -> bool:
+        return reader in self._readers and self._written_bytes - reader.offset > BEHIND_BYTES
 
     def _wake(self) -> None:
         self._changed.set()

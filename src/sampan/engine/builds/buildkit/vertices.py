@@ -189,10 +189,6 @@ class Steps:
         match event:
             case progress.StepStarted():
                 self._start(event)
-            case progress.LintFound():
-                line = event.where.first_line
-                text = f"{event.rule}: {event.message} (line {line})"
-                self._owner.warn(text, where=event.where, detail=event.detail)
             case progress.Notice(is_warning=True):
                 self._owner.warn(event.text)
             case progress.LintFound():

@@ -3,6 +3,8 @@
 import asyncio
 
 from sampan.builder import progress
+from sampan.builder.dockerfile.source import SourceRange
+from sampan.engine.builds import backpressure
 from sampan.engine.builds.buildkit.status_log import StatusLog
 from sampan.engine.builds.buildkit.vertices import Vertices
 
@@ -131,3 +133,25 @@ def test_without_a_watcher_the_oldest_output_goes():
     kept = asyncio.run(run())
     assert kept == list(range(200 - len(kept), 200))
     assert 10 < len(kept) < 100
+
+
+def test_a_watcher_that_has_stalled_holds_no_program_up(monkeypatch):
+    monkeypatch.setattr(backpressure, "PATIENCE_S", 0)
+
+    async def run():
+        log = StatusLog()
+        vertex, watching = Vertices(log, "r").begin("a"), log.watch()
+        await anext(watching)
+        for number in range(200):
+            vertex.output(bytes([number]) * (64 << 10))
+            await log.ready()
+        log.end()
+        return [update.logs[0].msg[0] async for update in watching]
+
+    assert asyncio.run(run())[-1] == 199
+
+
+def test_a_warning_names_the_page_of_its_rule():
+    log = StatusLog()
+    Vertices(log, "r")(progress.LintFound("FromAsCasing", "text", "", SourceRange(2, 2)))
+    assert log.kept[0].warnings[0].url.endswith("/from-as-casing/")

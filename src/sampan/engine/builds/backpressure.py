@@ -1,0 +1,32 @@
+"""Makes programs wait for a slow reader of their output, but not for a reader that has stopped.
+
+A program that waits keeps its slot and its locked cache mounts, which other builds may need.
+"""
+
+import asyncio
+from collections.abc import Callable
+
+PATIENCE_S = 30.0
+
+
+class ReaderPace:
+    """The pace of one reader. `is_stalled`: it has read nothing for `PATIENCE_S`."""
+
+    def __init__(self) -> None:
+        self.is_stalled = False
+        self._read = asyncio.Event()
+
+    def note_read(self) -> None:
+        """Note that the reader has taken something, and wake the writers that wait."""
+        self.is_stalled = False
+        self._read.set()
+
+    async def wait_while(self, is_behind: Callable[[], bool]) -> None:
+        """Wait until the reader has caught up, or has stalled."""
+        while is_behind() and not self.is_stalled:
+            self._read.clear()
+            try:
+                async with asyncio.timeout(PATIENCE_S):
+                    await self._read.wait()
+            except TimeoutError:
+                self.is_stalled = True
