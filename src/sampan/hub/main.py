@@ -11,11 +11,14 @@ import fcntl
 import gc
 import logging
 import os
+import resource
 import signal
 import socket
 import ssl
 import sys
+from asyncio import sslproto
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -23,9 +26,11 @@ from aiohttp import web
 
 from sampan.errors import Conflict, InvalidArgument, SampanError
 from sampan.hub.config import BadUsage, Config, load
+from sampan.hub.stalls import StallWatch
 from sampan.lib import log as logs
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
+from sampan.lib.tasks import tasks_beside
 
 log = logging.getLogger("sampan.hub")
 
@@ -33,7 +38,10 @@ EXIT_USAGE = 125
 EXIT_FAILURE = 1
 SHUTDOWN_S = 5.0
 BACKLOG = 512
-READ_BUFFER_BYTES = 1 << 20  # of a connection: pieces of an upload that go to a worker at once
+READ_BUFFER_BYTES = 128 << 10  # a connection gathers twice as much for the next write of an upload
+TLS_BUFFER_BYTES = 64 << 10
+KEEP_ALIVE_S = 300.0  # between two requests; less than the limit for stalled clients
+RESOLVERS = 160  # threads: a name lookup that hangs mustn't delay other webhooks and sources
 
 
 class RootInUse(Conflict):
@@ -60,6 +68,8 @@ def entry(words: list[str]) -> int:
 
 def _run(config: Config) -> int:
     os.umask(0o077)
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # two for each transfer
     context = _tls(config)
     config.root.mkdir(parents=True, exist_ok=True)
     with _claim(config.root), _bind(config) as listener:
@@ -95,6 +105,8 @@ def _bind(config: Config) -> socket.socket:
 def _tls(config: Config) -> ssl.SSLContext | None:
     if not config.tls_cert:
         return None
+    # asyncio gives each connection two buffers of this size, by default of 256 KiB
+    sslproto.SSLProtocol.max_size = TLS_BUFFER_BYTES  # type: ignore[misc]  # a ClassVar
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     try:
         context.load_cert_chain(config.tls_cert, config.tls_key)
@@ -112,12 +124,16 @@ async def _serve(config: Config, listener: socket.socket, tls: ssl.SSLContext | 
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
+    loop.set_default_executor(ThreadPoolExecutor(RESOLVERS))
+    stalls = StallWatch()
     async with Hub(config) as hub:
+        hub.application.middlewares.insert(0, stalls.note_request)
         runner = web.AppRunner(
             hub.application,
             access_log=None,
             auto_decompress=False,  # a compressed blob is kept as it is
             handle_signals=False,
+            keepalive_timeout=KEEP_ALIVE_S,
             read_bufsize=READ_BUFFER_BYTES,
             shutdown_timeout=SHUTDOWN_S,
         )
@@ -131,7 +147,11 @@ async def _serve(config: Config, listener: socket.socket, tls: ssl.SSLContext | 
             host, port = listener.getsockname()[:2]
             address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
             log.info(fields("hub ready", root=config.root, listen=address, tls=tls is not None))
-            await stop.wait()
+            server = runner.server
+            assert server is not None
+            async with tasks_beside() as tasks:
+                tasks.create_task(stalls.watch(server))
+                await stop.wait()
             notify("STOPPING=1")
         finally:
             await runner.cleanup()

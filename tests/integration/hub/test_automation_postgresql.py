@@ -60,6 +60,9 @@ def test_builds(database, check):
     check(database)
 
 
-def test_polling(database, tmp_path):
+poll = builds.poll
+
+
+def test_polling(database, tmp_path, poll):
     folder = make_repository(tmp_path)
-    builds.test_polling_builds_what_moved_and_not_what_was_there(database, tmp_path, folder)
+    builds.test_polling_builds_what_moved_and_not_what_was_there(database, folder, poll)

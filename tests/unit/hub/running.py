@@ -5,6 +5,7 @@ import hashlib
 import http.client
 import json
 import threading
+import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -198,3 +199,12 @@ class RunningRegistry:
 
 def descriptor(content: bytes, media_type: str) -> dict:
     return {"mediaType": media_type, "digest": digest_of(content), "size": len(content)}
+
+
+def wait_until(condition, complaint="it didn't happen"):
+    """Return the condition's first true value."""
+    deadline = time.monotonic() + 60
+    while not (found := condition()):
+        assert time.monotonic() < deadline, complaint
+        time.sleep(0.02)
+    return found

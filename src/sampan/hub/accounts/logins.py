@@ -19,6 +19,7 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Protocol
+from weakref import WeakValueDictionary
 
 from sqlalchemy import Connection
 
@@ -37,7 +38,6 @@ from sampan.lib.dataclass import dataclass
 
 REMEMBERED_S = 60.0
 REMEMBERED = 1000
-TURNS = 64
 
 
 class WrongCredentials(Unauthenticated):
@@ -91,7 +91,7 @@ class Logins:
         self._key = secrets.token_bytes(32)
         self._right: OrderedDict[bytes, float] = OrderedDict()
         self._lock = threading.Lock()
-        self._turns = [threading.Lock() for _ in range(TURNS)]
+        self._turns: WeakValueDictionary[str, threading.Lock] = WeakValueDictionary()  # by name
 
     def check(self, attempt: Attempt) -> Caller:
         """Raises WrongCredentials, TooManyAttempts, CodeNeeded."""
@@ -115,8 +115,10 @@ class Logins:
         mark = self._mark(name, attempt.secret, found.stamp if found else "")
         if found is not None and found.is_active and self._remembers(mark):
             return Caller(found)
+        with self._lock:
+            turn = self._turns.setdefault(name, threading.Lock())
         # one at a time for an account: guesses side by side would all pass the throttle
-        with self._turns[hash(name) % TURNS]:
+        with turn:
             if found is not None and found.is_active and self._remembers(mark):
                 return Caller(found)  # whoever had the turn before came with the same secret
             self._throttle.check(name, attempt.address)

@@ -33,7 +33,7 @@ with warnings.catch_warnings():  # ldap3 uses older names of pyasn1's
         from ldap3.utils.dn import escape_rdn, parse_dn
     except ModuleNotFoundError as error:
         raise Unsupported(
-            "the library for LDAP is not installed", hint="pip install 'sampan[ldap]'"
+            "the library for LDAP is not installed", hint="pip install ldap3"
         ) from error
 
 Result = TypeVar("Result")
@@ -99,6 +99,7 @@ class LdapDirectory:
         self._clock = clock
         self._room = threading.BoundedSemaphore(AT_ONCE)
         self._away_until_s = 0.0
+        self._is_slow = False  # then nobody waits for a place: logins share their threads
         try:
             context = client_context(settings.ca)
         except OSError as error:
@@ -273,7 +274,8 @@ class LdapDirectory:
     def _ask(self, work: Callable[[], Result]) -> Result:
         if self._clock() < self._away_until_s:
             raise DirectoryAway("it didn't answer a moment ago")
-        if not self._room.acquire(timeout=TURN_S):
+        if not self._room.acquire(timeout=0 if self._is_slow else TURN_S):
+            self._is_slow = True
             raise DirectoryAway("it is slow, and others wait for it")
         try:
             return work()
@@ -281,6 +283,7 @@ class LdapDirectory:
             self._away_until_s = self._clock() + REST_S
             raise DirectoryAway(error) from error
         finally:
+            self._is_slow = False
             self._room.release()
 
 

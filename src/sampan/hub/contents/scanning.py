@@ -15,7 +15,7 @@ from typing import BinaryIO
 import msgspec
 from sqlalchemy import Connection, delete, insert, select
 
-from sampan.errors import SampanError
+from sampan.errors import SampanError, Unavailable
 from sampan.hub.contents.layers import SIZE_BYTES, Contents, TooMuch
 from sampan.hub.contents.schema import NAME_MOST, packages, scans
 from sampan.hub.db.engine import Database
@@ -70,10 +70,12 @@ class Scanner:
             feed = partial(self._send, layers[::-1])
             answer = await run_reader(_READER, workers=self._workers, feed=feed)
             return msgspec.json.decode(answer, type=Contents), ""
+        except Unavailable:  # the storage is away: the image is read in the next round
+            raise
         except (SampanError, msgspec.MsgspecError, OSError, EOFError) as error:
             reason = error.message if isinstance(error, SampanError) else str(error)
             log.warning(fields("image not scanned", digest=digest, reason=reason))
-            return Contents(), reason
+            return Contents(), _clean(reason)
 
     def _send(self, layers: Sequence[_Layer], reader: BinaryIO) -> None:
         """Blocks."""
@@ -109,7 +111,7 @@ def _make_rows(digest: str, found: Contents) -> list[dict[str, object]]:
     named = {
         (each.kind, each.name, each.version): each
         for each in sorted(found.packages)
-        if all(text == _clean(text) for text in (each.name, each.version, each.origin))
+        if all(text == _clean(text) for text in _list_texts(each))
     }
     return [_row(digest, number, each) for number, each in enumerate(named.values())]
 
@@ -152,3 +154,7 @@ def _row(digest: str, number: int, package: Package) -> dict[str, object]:
         "origin": package.origin or package.name,
         "origin_version": package.origin_version or package.version,
     }
+
+
+def _list_texts(package: Package) -> tuple[str, ...]:
+    return package.name, package.version, package.origin, package.origin_version

@@ -1,4 +1,4 @@
-"""Does the copies that are due, one at a time, as a client of both registries.
+"""Does the copies that are due, side by side, as a client of both registries.
 
 Of this hub, too: so a copy obeys what everybody's push obeys (rights of the rule's maker, quotas,
 immutable tags) and shows in the audit log and webhooks. What failed is tried again at the rule's
@@ -23,7 +23,7 @@ from sampan.hub.db.engine import Database
 from sampan.hub.db.schema import namespaces, repositories, tags
 from sampan.lib.log import fields
 from sampan.lib.proxies import Proxies
-from sampan.lib.tasks import repeat
+from sampan.lib.tasks import TaskGroup, repeat
 from sampan.lib.workers import Workers
 from sampan.oci.reference import Reference
 from sampan.registry.client import PULL, PUSH, Registries, Repository
@@ -66,15 +66,28 @@ class Runner:
         self._workers = Workers(2)
 
     async def run(self) -> None:
-        await repeat(self.run_due, every_s=LOOK_EVERY_S, complaint="copies not made")
+        """Start rules as they become due, until cancelled; none waits for another's registry."""
+        async with TaskGroup() as tasks:
+            start = partial(self._start_due, tasks)
+            await repeat(start, every_s=LOOK_EVERY_S, complaint="copies not made")
 
     async def run_due(self) -> None:
-        """Until nothing is due."""
+        """Run the rules that are due now, and wait for their end."""
+        async with TaskGroup() as tasks:
+            await self._start_due(tasks)
+
+    async def _start_due(self, tasks: TaskGroup) -> None:
         for name in await self._database.read(_find_pushed):
             await self._database.write(partial(rules.run_now, name=name))
         while await self._database.read(rules.is_due):
             if (rule := await self._database.write(rules.claim_due)) is not None:
-                await self._run_rule(rule)
+                tasks.create_task(self._try_rule(rule))
+
+    async def _try_rule(self, rule: Rule) -> None:
+        try:
+            await self._run_rule(rule)
+        except Exception:  # the boundary of the task: the rule is due again once its claim ends
+            log.exception("copy broke rule=%s", rule.name)
 
     async def _run_rule(self, rule: Rule) -> None:
         journal, problem = _Journal(), ""

@@ -191,7 +191,7 @@ def _postgresql(url: sqlalchemy.URL) -> Engine:
         )
     except ModuleNotFoundError as error:
         raise Unsupported(
-            "the driver for PostgreSQL is not installed", hint="pip install 'sampan[postgresql]'"
+            "the driver for PostgreSQL is not installed", hint="pip install 'psycopg[binary]'"
         ) from error
 
 

@@ -44,6 +44,7 @@ class Outbox:
         self._pauses_s = pauses_s
         self._tls = _context(settings)
         self._waiting: asyncio.Queue[Letter] = asyncio.Queue(WAITING_MOST)
+        self._places = asyncio.Semaphore(WAITING_MOST)  # letters that are being tried
         self._workers = Workers(AT_ONCE)  # a slow mail server is nobody else's matter
 
     def post(self, letter: Letter) -> None:
@@ -56,7 +57,9 @@ class Outbox:
     async def run(self) -> None:
         async with TaskGroup() as group:
             while True:
-                group.create_task(self._deliver(await self._waiting.get()))
+                await self._places.acquire()
+                delivery = group.create_task(self._deliver(await self._waiting.get()))
+                delivery.add_done_callback(lambda _: self._places.release())
 
     async def _deliver(self, letter: Letter) -> None:
         for pause_s in self._pauses_s:

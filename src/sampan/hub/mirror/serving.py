@@ -25,7 +25,7 @@ from aiohttp import web
 
 from sampan.errors import Cancelled, SampanError
 from sampan.hub.db.engine import Database
-from sampan.hub.mirror.downloads import PIECE_BYTES, Download, Downloads
+from sampan.hub.mirror.downloads import Download, Downloads
 from sampan.hub.mirror.manifests import Manifests, explain, is_refusal
 from sampan.hub.mirror.settings import Upstream, expand
 from sampan.hub.mirror.shelf import Shelf
@@ -40,7 +40,7 @@ from sampan.hub.v2.errors import (
     expected,
 )
 from sampan.hub.v2.names import Resource, Target, check_digest, check_tag, is_digest, parse_path
-from sampan.hub.v2.serving import BlobSender, is_known, not_modified
+from sampan.hub.v2.serving import BlobSender, is_known, not_modified, send_pieces
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.proxies import read_proxies
@@ -252,9 +252,7 @@ async def _send_meanwhile(
     try:
         while position < download.size:
             end = await download.wait_beyond(position)
-            piece = await workers.run(file.read, min(PIECE_BYTES, end - position))
-            await response.write(piece)
-            position += len(piece)
+            position += await send_pieces(request, response, file, end - position, workers)
     except SampanError as error:
         log.warning(fields("mirror: download broken off", digest=digest, reason=error.message))
         if request.transport is not None:

@@ -29,24 +29,32 @@ class Remote:
     """One per hub. What it raises is as the registry client's: ErrorAnswer, Unreachable, ..."""
 
     def __init__(self, upstreams: Iterable[Upstream], proxies: Proxies) -> None:
-        plain = tuple(each.host for each in upstreams if each.url.startswith("http://"))
-        self._registries = Registries(
-            RegistrySettings(insecure=plain, max_attempts=ATTEMPTS, proxies=proxies)
-        )
+        self._pools = {  # a stalled registry takes only its own connections
+            each.name: Registries(
+                RegistrySettings(
+                    insecure=(each.host,) if each.url.startswith("http://") else (),
+                    max_attempts=ATTEMPTS,
+                    proxies=proxies,
+                )
+            )
+            for each in upstreams
+        }
 
     async def close(self) -> None:
-        await self._registries.close()
+        for pool in self._pools.values():
+            await pool.close()
 
     async def open(self, upstream: Upstream, name: str) -> Repository:
         insecure = upstream.url.startswith("http://")
         endpoint = Endpoint(upstream.url, upstream.host, insecure, mirror=True)
+        pool = self._pools[upstream.name]
         return Repository(
-            self._registries,
+            pool,
             endpoint,
             name,
             credentials=upstream.credentials,
             actions=PULL,
-            challenges=await self._registries.discover(endpoint),
+            challenges=await pool.discover(endpoint),
         )
 
     async def ask_digest(self, upstream: Upstream, name: str, tag: str) -> str:

@@ -17,6 +17,7 @@ from sampan.hub.audit.entries import note
 from sampan.hub.automation import handover
 from sampan.hub.automation.rights import may_act, name_source_holder
 from sampan.hub.db.schema import former_names, namespaces, repositories
+from sampan.hub.v2.repositories import ensure_namespace
 
 
 class RepositoryExists(AlreadyExists):
@@ -59,6 +60,7 @@ def transfer(
         return found
     demand(connection, caller, namespace, name, Right.DELETE)
     free_name(connection, caller, to, found.name)
+    ensure_namespace(connection, to)  # `library` is open to administrators before it has a row
     if found.is_private:
         check_private(connection, to, plan)
     acting = handover.list_acting(connection, repository_id=found.id)

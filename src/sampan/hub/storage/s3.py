@@ -155,7 +155,7 @@ def _client(endpoint: str, region: str) -> tuple[Any, Any, tuple[type[Exception]
         from botocore.exceptions import BotoCoreError, ClientError
     except ModuleNotFoundError as error:
         raise Unsupported(
-            "the library for S3 is not installed", hint="pip install 'sampan[s3]'"
+            "the library for S3 is not installed", hint="pip install boto3"
         ) from error
     settings = Config(
         max_pool_connections=CONNECTIONS,

@@ -56,7 +56,7 @@ def catch_up(session: Session, pieces: Pieces) -> None:
                 continue
             with pieces.open_piece(session.id, start) as stream:
                 while data := stream.read(min(READ_BYTES, end - session.size)):
-                    session.append(owner, [data])
+                    session.append(owner, data)
         session.shared = session.size
     finally:
         session.release(owner)

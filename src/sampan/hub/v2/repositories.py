@@ -108,15 +108,7 @@ def ensure(connection: Connection, repository: str, *, is_private: bool) -> int:
         return found
     namespace, name = split(repository)
     now = time.time_ns()
-    make = insert_or_ignore(connection)
-    connection.execute(
-        make(namespaces)
-        .values(name=namespace, kind=ORGANISATION, created_ns=now)
-        .on_conflict_do_nothing()
-    )
-    owner = connection.execute(
-        select(namespaces.c.id).where(namespaces.c.name == namespace)
-    ).scalar_one()
+    make, owner = insert_or_ignore(connection), ensure_namespace(connection, namespace)
     connection.execute(
         make(repositories)
         .values(
@@ -130,6 +122,14 @@ def ensure(connection: Connection, repository: str, *, is_private: bool) -> int:
         .on_conflict_do_nothing()
     )
     return get_id(connection, repository)
+
+
+def ensure_namespace(connection: Connection, name: str) -> int:
+    """Return the namespace's id; create it, without an owner, if it doesn't exist."""
+    values = {"name": name, "kind": ORGANISATION, "created_ns": time.time_ns()}
+    make = insert_or_ignore(connection)(namespaces).values(values)
+    connection.execute(make.on_conflict_do_nothing())
+    return int(connection.scalars(select(namespaces.c.id).where(namespaces.c.name == name)).one())
 
 
 def find_link(connection: Connection, repository: str, digest: str) -> Link | None:

@@ -1,23 +1,26 @@
-"""Sending a blob: from thread to socket where it is a file (sending.py), by pieces through the
-event loop where it isn't or TLS is between. Where the administrator wants that, clients are sent to
-the storage itself, by a signed address.
+"""Send a blob: by sendfile where it is a file, in pieces where it isn't or the connection has TLS.
+With `--s3-redirect` clients are sent to the storage itself, by a signed address. A client that
+doesn't read holds no thread and little memory.
 
 A blob never changes, so its digest is its entity tag and clients may keep it for ever. One range
 is served as such (206, 416); several at once get the whole blob, as the standard allows.
 """
 
+import asyncio
 import re
-from pathlib import Path
+from socket import SO_SNDBUF, SOL_SOCKET
 from typing import BinaryIO
 
 from aiohttp import web
 
+from sampan.hub.stalls import count_unsent
 from sampan.hub.storage.driver import BlobMissing, StorageDriver
 from sampan.hub.v2.errors import API_VERSION, RangeInvalid
-from sampan.hub.v2.sending import SENDERS, send_file
 from sampan.lib.workers import Workers
 
 PIECE_BYTES = 1 << 20
+LEAST_PIECE_BYTES = 32 << 10
+SLICE_BYTES = 128 << 10  # written at once: TLS keeps a buffer of the largest write
 _RANGE = re.compile(r"bytes=(\d*)-(\d*)", re.ASCII)
 _LONGEST_NUMBER = 19
 
@@ -69,7 +72,6 @@ class BlobSender:
         self._storage = storage
         self._redirects = redirects
         self._workers = workers
-        self._senders = Workers(SENDERS)
 
     async def send(self, request: web.Request, digest: str, size: int) -> web.StreamResponse:
         if is_known(request, digest):
@@ -98,11 +100,22 @@ class BlobSender:
             await response.prepare(request)
             await response.write_eof()
             return response
-        path = self._storage.local_path(digest)
-        if path is not None and not _is_encrypted(request):
-            await self._send_file(request, response, path, digest, (start, end))
-        else:
-            await self._send_pieces(request, response, digest, (start, end))
+        opened = self._storage.open(digest, start, end)
+        stream = await self._workers.run(opened.__enter__)
+        try:
+            await response.prepare(request)
+            transport = _get_transport(request)
+            if self._storage.local_path(digest) and not transport.get_extra_info("sslcontext"):
+                loop = asyncio.get_running_loop()
+                sent = await loop.sendfile(transport, stream, start, end - start)
+            else:
+                sent = await send_pieces(request, response, stream, end - start, self._workers)
+            if sent < end - start:
+                transport.abort()  # an error's text mustn't follow as if it were more of the blob
+                raise BlobMissing(digest)
+            await response.write_eof()
+        finally:
+            await self._workers.run(opened.__exit__, None, None, None)
         return response
 
     def _range(self, request: web.Request, digest: str, size: int) -> tuple[int, int] | None:
@@ -112,66 +125,35 @@ class BlobSender:
             return None
         return parse_range(header, size)
 
-    async def _send_file(
-        self,
-        request: web.Request,
-        response: web.StreamResponse,
-        path: Path,
-        digest: str,
-        part: tuple[int, int],
-    ) -> None:
-        file = await self._workers.run(_open, path, digest)
-        try:
-            await response.prepare(request)
-            transport = request.transport
-            if transport is None:
-                raise ConnectionResetError
-            await send_file(transport, file, *part, self._senders)
-            await response.write_eof()
-        except EOFError:
-            raise _cut_off(request, digest) from None
-        finally:
-            file.close()
 
-    async def _send_pieces(
-        self,
-        request: web.Request,
-        response: web.StreamResponse,
-        digest: str,
-        part: tuple[int, int],
-    ) -> None:
-        start, end = part
-        opened = self._storage.open(digest, start, end)
-        stream = await self._workers.run(opened.__enter__)
-        try:
-            await response.prepare(request)
-            left = end - start
-            while left:
-                piece = await self._workers.run(stream.read, min(PIECE_BYTES, left))
-                if not piece:
-                    raise _cut_off(request, digest)
-                await response.write(piece)
-                left -= len(piece)
-            await response.write_eof()
-        finally:
-            await self._workers.run(opened.__exit__, None, None, None)
+async def send_pieces(
+    request: web.Request,
+    response: web.StreamResponse,
+    source: BinaryIO,
+    size: int,
+    workers: Workers,
+) -> int:
+    """Copy `size` bytes to the client and return their number: fewer if `source` ends early.
+
+    A piece is as large as the socket has room for, so little waits in memory for a slow client.
+    """
+    _get_transport(request).set_write_buffer_limits(LEAST_PIECE_BYTES)
+    sent = 0
+    while sent < size:
+        transport = _get_transport(request)
+        buffer = transport.get_extra_info("socket").getsockopt(SOL_SOCKET, SO_SNDBUF)
+        room = max(LEAST_PIECE_BYTES, (buffer - count_unsent(transport)) // 2)
+        piece = await workers.run(source.read, min(PIECE_BYTES, room, size - sent))
+        if not piece:
+            break
+        for start in range(0, len(piece), SLICE_BYTES):
+            await response.write(piece[start : start + SLICE_BYTES])
+        sent += len(piece)
+    return sent
 
 
-def _is_encrypted(request: web.Request) -> bool:
-    """This connection itself: a proxy before the hub may speak TLS to the client (proxies.py)."""
-    transport = request.transport
-    return transport is not None and transport.get_extra_info("sslcontext") is not None
-
-
-def _cut_off(request: web.Request, digest: str) -> BlobMissing:
-    """The stored bytes end too early: an error's text mustn't follow them as if it were more."""
-    if request.transport is not None:
-        request.transport.abort()
-    return BlobMissing(digest)
-
-
-def _open(path: Path, digest: str) -> BinaryIO:
-    try:
-        return path.open("rb")
-    except FileNotFoundError:
-        raise BlobMissing(digest) from None
+def _get_transport(request: web.Request) -> asyncio.Transport:
+    """Return the client's connection. Raises ConnectionResetError once the client has left."""
+    if request.transport is None or request.transport.is_closing():
+        raise ConnectionResetError
+    return request.transport

@@ -9,7 +9,6 @@ arrived until then count.
 import errno
 import os
 import threading
-from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -21,7 +20,6 @@ if TYPE_CHECKING:
     from hashlib import _Hash
 
 READ_BYTES = 1 << 20
-VECTORS_MOST = 1024  # IOV_MAX
 DEFAULT_ALGORITHM = "sha256"
 
 
@@ -56,26 +54,26 @@ class Session:
             self._owner = object()
             return self._owner
 
-    def append(self, owner: object, pieces: Sequence[bytes]) -> None:
+    def append(self, owner: object, piece: bytes) -> None:
         """Raises UploadInvalid once somebody else has taken the session over, or UploadUnknown."""
         with self._lock:
             self._check_owner(owner)
             if self._descriptor is None:
                 flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
                 self._descriptor = os.open(self.path, flags, 0o600)
-            _check_room(self._descriptor, sum(map(len, pieces)))
+            _check_room(self._descriptor, len(piece))
             is_hashed = self._hashed == self.size
             try:
-                written = _write_all(self._descriptor, pieces)
+                rest = memoryview(piece)
+                while rest:
+                    rest = rest[os.write(self._descriptor, rest) :]
             except OSError:
                 os.ftruncate(self._descriptor, self.size)  # the session stands where it stood
                 raise
-            self.size += written
+            self.size += len(piece)
             if is_hashed:
                 self._hash = self._hash or hasher(DEFAULT_ALGORITHM)
-                # in one go: taking the interpreter's lock again for each piece costs more than
-                # the copy
-                self._hash.update(b"".join(pieces))
+                self._hash.update(piece)
                 self._hashed = self.size
 
     def release(self, owner: object) -> None:
@@ -151,21 +149,6 @@ def _check_room(descriptor: int, more: int) -> None:
     """Raises OSError. Uploads leave room for the database: without any nothing can be deleted."""
     if not has_room(descriptor, more):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-
-
-def _write_all(descriptor: int, pieces: Sequence[bytes]) -> int:
-    """How many bytes that were. Raises OSError with a part of them written."""
-    total = 0
-    for start in range(0, len(pieces), VECTORS_MOST):
-        some = pieces[start : start + VECTORS_MOST]
-        length = sum(map(len, some))
-        written = os.writev(descriptor, some)
-        if written < length:  # rare: a signal, or the disk is filling up
-            rest = memoryview(b"".join(some))
-            while written < length:
-                written += os.write(descriptor, rest[written:])
-        total += length
-    return total
 
 
 def _hash_of(path: Path, algorithm: str) -> "_Hash":

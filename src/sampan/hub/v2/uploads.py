@@ -6,7 +6,6 @@
 Where hubs share their uploads, the bytes are in the bucket, too (relay.py).
 """
 
-import asyncio
 import logging
 import secrets
 import time
@@ -28,46 +27,9 @@ from sampan.lib.workers import Workers
 
 log = logging.getLogger(__name__)
 
-HAND_OVER_BYTES = 1 << 20
 REMEMBERED = 1000  # sessions whose hash goes on; more than that are abandoned ones
 
 Take = Callable[[int], Awaitable[None]]
-
-
-class HandOver:
-    """Gathers the small pieces in which a body arrives into what is worth a worker's while."""
-
-    def __init__(self, session: Session, owner: object, workers: Workers) -> None:
-        self._session = session
-        self._owner = owner
-        self._workers = workers
-        self._pieces: list[bytes] = []
-        self._gathered = 0
-        self._writing: asyncio.Future[None] | None = None
-
-    async def add(self, data: bytes) -> None:
-        self._pieces.append(data)
-        self._gathered += len(data)
-        if self._gathered >= HAND_OVER_BYTES:
-            await self._written()
-            self._hand_over()
-
-    async def finish(self) -> None:
-        await self._written()
-        if self._pieces:
-            self._hand_over()
-            await self._written()
-
-    def _hand_over(self) -> None:
-        pieces, self._pieces, self._gathered = self._pieces, [], 0
-        self._writing = asyncio.ensure_future(
-            self._workers.run(self._session.append, self._owner, pieces)
-        )
-
-    async def _written(self) -> None:
-        writing, self._writing = self._writing, None
-        if writing is not None:
-            await writing
 
 
 class Uploads:
@@ -143,18 +105,15 @@ class Uploads:
     async def receive(
         self, session: Session, owner: object, body: StreamReader, take: Take
     ) -> None:
-        """Append a request's body: the next piece is read while one is written and hashed.
+        """Append a request's body; the connection gathers the next piece while one is written.
 
-        Also when it is cut short, what had arrived is in the session. `take` is called with each
-        piece's length and raises where there is no room for it.
+        If the body is cut short, the pieces until then stay in the session. `take` is called with
+        each piece's length and raises where there is no room for it.
         """
-        hand_over = HandOver(session, owner, self._workers)
-        try:
-            while data := await body.readany():
-                await take(len(data))
-                await hand_over.add(data)
-        finally:
-            await hand_over.finish()
+        while piece := await body.readany():
+            await take(len(piece))
+            await self._workers.run(session.append, owner, piece)
+            del piece  # the client may stall now
 
     async def check(self, session: Session, owner: object, digest: str) -> None:
         await self._workers.run(session.check, owner, digest)

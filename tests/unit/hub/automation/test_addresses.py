@@ -82,6 +82,7 @@ class Receiver:
         await self._runner.setup()
         await web.TCPSite(self._runner, self.host, 0).start()
         self.port = self._runner.addresses[0][1]
+        await web.TCPSite(self._runner, "127.0.0.3", self.port).start()  # where names turn to
         return self
 
     async def __aexit__(self, *_):
@@ -110,7 +111,7 @@ def test_the_connection_goes_to_the_address_that_was_checked():
 
         async def rebinding(host, port):
             asked.append(host)
-            return ["127.0.0.2"] if len(asked) == 1 else ["127.0.0.1"]
+            return ["127.0.0.2"] if len(asked) == 1 else ["127.0.0.3"]
 
         async with Receiver("127.0.0.2") as good:
             poster = Poster(allowing("127.0.0.2/32", resolve=rebinding))
@@ -155,7 +156,7 @@ def test_a_redirect_within_the_host_is_checked_again():
 
         async def rebinding(host, port):
             asked.append(host)
-            return ["127.0.0.2" if len(asked) == 1 else "127.0.0.1"]
+            return ["127.0.0.2" if len(asked) == 1 else "127.0.0.3"]
 
         async with Receiver("127.0.0.2", 307, {"Location": "/there"}) as outer:
             poster = Poster(allowing("127.0.0.2/32", resolve=rebinding))

@@ -1,7 +1,9 @@
 """The queue, the runner and polling: in virtual time, with local repositories."""
 
 import asyncio
+import os
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from cryptography.fernet import Fernet
@@ -12,9 +14,9 @@ from sampan.hub.accounts import users
 from sampan.hub.automation import schema
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.logs import BuildLogs
-from sampan.hub.automation.builds.polling import Poller, enqueue_matching
+from sampan.hub.automation.builds.polling import PER_HOST, Poller, enqueue_matching
 from sampan.hub.automation.builds.queue import State, Trigger
-from sampan.hub.automation.builds.remotes import parse_remote
+from sampan.hub.automation.builds.remotes import Remote
 from sampan.hub.automation.builds.rules import Ref, Rule
 from sampan.hub.automation.builds.runner import BuildRunner
 from sampan.hub.automation.builds.starting import start_builds
@@ -191,6 +193,40 @@ def test_logs_are_plain_bounded_and_go_with_their_builds(database, tmp_path, mon
     assert logs.list_ids() == [7]
 
 
+@pytest.fixture
+def poll(database, tmp_path):
+    """`poll(61)` lets so many seconds pass and polls what is due, to its end."""
+    clock = [10**18]
+
+    async def poll_due():
+        async with asyncio.TaskGroup() as tasks:
+            await run.poller.start_due(tasks)
+
+    def run(after_s=0):
+        clock[0] += after_s * 10**9
+        asyncio.run(poll_due())
+
+    run.queued, run.folder = [], scratch(tmp_path)
+    run.poller = Poller(
+        database=database,
+        sealer=SEALER,
+        checkout=checkout(tmp_path),
+        scratch=run.folder,
+        folders=(tmp_path / "open",),
+        queued=lambda: run.queued.append(1),
+        clock_ns=lambda: clock[0],
+    )
+    return run
+
+
+def _link(database, url, repository_id=1):
+    def link(connection):
+        sources.link(connection, repository_id, Remote(url, "file"), who="alice", sealer=SEALER)
+        sources.set_poll(connection, repository_id, 60)
+
+    database.write_now(link)
+
+
 def _build_by_hand(database, repository):
     git(repository, "commit", "-q", "--allow-empty", "-m", "four")
     commit = git(repository, "rev-parse", "HEAD")
@@ -199,43 +235,25 @@ def _build_by_hand(database, repository):
         database.write_now(partial(queue.finish, build_id=build, state=State.SUCCESS))
 
 
-def test_polling_builds_what_moved_and_not_what_was_there(database, tmp_path, repository):
-    remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
-    folder = scratch(tmp_path)
-    clock, queued = [10**18], []
-
-    def link(connection):
-        sources.link(connection, 1, remote, who="alice", sealer=SEALER)
-        rules = [Rule("branch", "main", "latest"), Rule("tag", "/^v/", "{sourceref}")]
-        sources.set_rules(connection, 1, [*rules, Rule("branch", "main", "x", autobuild=False)])
-        sources.set_poll(connection, 1, 60)
-
-    database.write_now(link)
-    poller = Poller(
-        database=database,
-        sealer=SEALER,
-        checkout=checkout(tmp_path),
-        scratch=folder,
-        folders=(tmp_path / "open",),
-        queued=lambda: queued.append(1),
-        clock_ns=lambda: clock[0],
-    )
-    asyncio.run(poller.round())
+def test_polling_builds_what_moved_and_not_what_was_there(database, repository, poll):
+    _link(database, f"file://{repository}")
+    rules = [Rule("branch", "main", "latest"), Rule("tag", "/^v/", "{sourceref}")]
+    rules.append(Rule("branch", "main", "x", autobuild=False))
+    database.write_now(lambda c: sources.set_rules(c, 1, rules))
+    poll()
     assert not states(database), "the first look only takes note"
     git(repository, "commit", "-q", "--allow-empty", "-m", "two")
     git(repository, "tag", "v2")
-    asyncio.run(poller.round())
+    poll()
     assert not states(database), "not before its time"
-    clock[0] += 61 * 10**9
-    asyncio.run(poller.round())
+    poll(61)
     listed = database.read_now(lambda c: queue.list_builds(c, 1))[0]
     assert sorted((each.source_ref, each.tag, each.trigger) for each in listed) == [
         ("main", "latest", "poll"),
         ("v2", "v2", "poll"),
     ]
-    assert queued == [1]
-    clock[0] += 61 * 10**9
-    asyncio.run(poller.round())
+    assert poll.queued == [1]
+    poll(61)
     assert len(states(database)) == 2
     git(repository, "commit", "-q", "--allow-empty", "-m", "three")
     commit = git(repository, "rev-parse", "HEAD")
@@ -247,94 +265,61 @@ def test_polling_builds_what_moved_and_not_what_was_there(database, tmp_path, re
     database.write_now(queue.claim)
     database.write_now(queue.claim)
     assert len(database.write_now(told)) == 1
-    clock[0] += 61 * 10**9
-    asyncio.run(poller.round())
+    poll(61)
     assert len(states(database)) == 3, "what a trigger told of isn't found again"
     _build_by_hand(database, repository)
     made = len(states(database))
-    clock[0] += 61 * 10**9
-    asyncio.run(poller.round())
+    poll(61)
     assert len(states(database)) == made, "nor what somebody had built"
     git(repository, "reset", "-q", "--hard", "HEAD^")
-    clock[0] += 61 * 10**9
-    asyncio.run(poller.round())
+    poll(61)
     assert len(states(database)) == made + 1, "an older commit is built again"
     (repository / ".git").rename(repository / "gone")
-    clock[0] += 61 * 10**9
-    asyncio.run(poller.round())
+    poll(61)
     found = database.read_now(lambda c: sources.get(c, 1))
     assert "does not appear to be a git repository" in found.poll_error
-    assert not list(folder.iterdir())
+    assert not list(poll.folder.iterdir())
 
 
-def test_polling_builds_nothing_for_who_lost_the_right(database, tmp_path, repository):
-    remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
-    folder, clock = scratch(tmp_path), [10**18]
-
-    def link(connection, who):
-        sources.link(connection, 1, remote, who=who, sealer=SEALER)
-        sources.set_poll(connection, 1, 60)
-
-    poller = Poller(
-        database=database,
-        sealer=SEALER,
-        checkout=checkout(tmp_path),
-        scratch=folder,
-        folders=(tmp_path / "open",),
-        queued=lambda: None,
-        clock_ns=lambda: clock[0],
-    )
-    database.write_now(lambda c: link(c, "alice"))
-    asyncio.run(poller.round())
+def test_polling_builds_nothing_for_who_lost_the_right(database, repository, poll):
+    _link(database, f"file://{repository}")
+    poll()
     database.write_now(lambda c: sources._set(c, 1, linked_by="bob"))
     git(repository, "commit", "-q", "--allow-empty", "-m", "two")
-    clock[0] += 61 * 10**9
-    asyncio.run(poller.round())
+    poll(61)
     assert not states(database)
     assert "bob linked" in database.read_now(lambda c: sources.get(c, 1)).poll_error
-    database.write_now(lambda c: link(c, "alice"))
-    asyncio.run(poller.round())
+    _link(database, f"file://{repository}")
+    poll()
     assert len(states(database)) == 1, "what moved meanwhile is built for who took it over"
 
 
-def test_a_source_that_hangs_or_breaks_keeps_no_other_waiting(database, tmp_path, repository):
-    remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
+def test_a_git_server_that_hangs_or_breaks_keeps_no_other_waiting(database, poll):
+    hosts = ["hangs"] * (PER_HOST + 2) + ["breaks", "answers"]
     looked = []
 
-    def link(connection):
-        for repository_id in (1, 2, 3):
-            if repository_id > 1:
-                shown_repository(connection, f"team/{repository_id}")
-            sources.link(connection, repository_id, remote, who="alice", sealer=SEALER)
-            sources.set_poll(connection, repository_id, 60)
+    def link(host):
+        name = f"team/{os.urandom(4).hex()}"
+        made = database.write_now(lambda c: shown_repository(c, name))
+        _link(database, f"https://{host}.invalid/x", made)
+        return made
+
+    async def refs(remote, _scratch, key):
+        looked.append(remote.host.partition(".")[0])
+        if looked[-1] == "breaks":
+            raise ValueError("nobody foresaw this")
+        return await asyncio.Future() if looked[-1] == "hangs" else {}
 
     async def run():
-        third = asyncio.Event()
+        async with tasks_beside() as tasks:
+            await poll.poller.start_due(tasks)
+            await until(lambda: len(poll.poller._busy) == PER_HOST + 2)
+            link("later")
+            await poll.poller.start_due(tasks)
+            await until(lambda: "later" in looked)
 
-        async def refs(source):
-            looked.append(source.repository_id)
-            if source.repository_id == 1:
-                await third.wait()
-            if source.repository_id == 2:
-                raise ValueError("nobody foresaw this")
-            third.set()
-            return {}
-
-        poller = Poller(
-            database=database,
-            sealer=SEALER,
-            checkout=checkout(tmp_path),
-            scratch=tmp_path,
-            folders=(),
-            queued=lambda: None,
-        )
-        poller._refs = refs
-        async with asyncio.timeout(20):
-            await poller.round()
-            await poller.round()
-
-    database.write_now(link)
+    ids = dict(zip(hosts, map(link, hosts), strict=True))
+    poll.poller._checkout = SimpleNamespace(refs=refs)
     asyncio.run(run())
-    assert sorted(looked) == [1, 2, 3], "each once: it isn't due again"
-    broken = database.read_now(lambda connection: sources.get(connection, 2))
-    assert "went wrong" in broken.poll_error
+    assert sorted(looked) == ["answers", "breaks", *["hangs"] * PER_HOST, "later"], "each once"
+    assert "went wrong" in database.read_now(lambda c: sources.get(c, ids["breaks"])).poll_error

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import socket
 import tarfile
 from ipaddress import ip_network
 
@@ -63,12 +64,11 @@ def test_a_submodule_can_t_name_a_file_of_this_machine(tmp_path, repository):
         asyncio.run(checkout(tmp_path).tree(remote, MAIN, scratch(tmp_path), key=""))
 
 
-@pytest.mark.parametrize(
-    "url", ["http://127.0.0.1:1/x.git", "https://169.254.169.254/x", "ssh://localhost/x"]
-)
-def test_sources_on_this_machine_are_refused(tmp_path, url):
-    with pytest.raises(AddressRefused):
-        asyncio.run(checkout(tmp_path).refs(parse_remote(url), scratch(tmp_path), key=""))
+@pytest.mark.parametrize("start", ["http://127.0.0.1", "https://127.1", "ssh://localhost"])
+def test_sources_on_this_machine_are_refused(tmp_path, start):
+    with socket.create_server(("127.0.0.1", 0)) as own, pytest.raises(AddressRefused):
+        remote = parse_remote(f"{start}:{own.getsockname()[1]}/x.git")
+        asyncio.run(checkout(tmp_path).refs(remote, scratch(tmp_path), key=""))
 
 
 def test_git_goes_to_the_address_that_was_checked(tmp_path):
@@ -80,7 +80,7 @@ def test_git_goes_to_the_address_that_was_checked(tmp_path):
 
         async def serve(reader, writer):
             lines.append(await reader.readuntil(b"\r\n\r\n"))
-            writer.write(b"HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\n"
+            writer.write(b"HTTP/1.1 302 Found\r\nLocation: /elsewhere\r\n"
                          b"Content-Length: 0\r\nConnection: close\r\n\r\n")  # fmt: skip
             await writer.drain()
             writer.close()
@@ -98,6 +98,7 @@ def test_git_goes_to_the_address_that_was_checked(tmp_path):
         with pytest.raises(GitFailed, match=r"302|redirect"):
             await found.refs(remote, scratch(tmp_path), key="")
         await asked.wait()
+        assert len(lines) == 1
         server.close()
         assert f"Host: git.invalid:{port}".encode() in lines[0]
 

@@ -3,9 +3,12 @@
 import asyncio
 import json
 import zipfile
+from unittest.mock import Mock
 
 import pytest
 
+from sampan.errors import Unavailable
+from sampan.hub.contents import scanning
 from sampan.hub.contents.faults import KnownFaults
 from sampan.hub.contents.scanning import Scanner
 from sampan.hub.contents.searching import Inventory, Package
@@ -66,7 +69,8 @@ def hub(tmp_path_factory, reports):
 
 
 def scan(hub):
-    asyncio.run(Scanner(hub.database, hub.services.storage, Workers(1)).scan_new())
+    scanner = Scanner(hub.database, hub.services.storage, Workers(1))
+    asyncio.run_coroutine_threadsafe(scanner.scan_new(), hub.loop).result(100)
 
 
 def test_an_image_shows_its_packages_and_their_faults(hub):
@@ -159,3 +163,15 @@ def test_rpm_packages_have_the_faults_of_their_source_too(tmp_path, name):
     assert [each.id for each in found.faults[installed]] == ["RL-1"]
     red = faults.find(Inventory("rhel", "9.4", "", "", (installed,)))
     assert (red.faults, red.unchecked) == ({}, ("rpm",))
+
+
+def test_an_image_is_read_again_once_the_storage_is_back(hub, monkeypatch):
+    long = dpkg(fine="1", odd="1") + f"\nSource: x ({'9' * 300})"  # too long for PostgreSQL
+    with monkeypatch.context() as patch:
+        patch.setattr(scanning, "run_reader", Mock(side_effect=Unavailable("away")))
+        hub.push("alice/late", "1", who="alice", layer=make_layer({STATUS: long}))
+        with pytest.raises(Unavailable):
+            scan(hub)
+    scan(hub)
+    found = Tool(hub).call("GET", "/v2/repositories/alice/late/tags/1/packages").json
+    assert [each["name"] for each in found["packages"]] == ["fine"]

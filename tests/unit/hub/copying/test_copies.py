@@ -3,6 +3,7 @@
 import asyncio
 import io
 import json
+import socket
 import sys
 
 import pytest
@@ -11,7 +12,7 @@ from sampan.hub.automating import make_copies
 from sampan.hub.config import Config
 from sampan.hub.copying import rules, runner
 from sampan.hub.copying_commands import copy_entry
-from unit.hub.running import INDEX, MANIFEST, digest_of
+from unit.hub.running import INDEX, MANIFEST, digest_of, wait_until
 from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub
 
 
@@ -49,9 +50,13 @@ def read_rule(hub, name="rule"):
 
 
 def run_due(hub):
+    start_due(hub).result(60)
+
+
+def start_due(hub):
     config = Config(root=hub.root, listen=f"127.0.0.1:{hub.port}")
     copies = make_copies(config, hub.database, hub.services.signer)
-    asyncio.run_coroutine_threadsafe(copies.run_due(), hub.loop).result(60)
+    return asyncio.run_coroutine_threadsafe(copies.run_due(), hub.loop)
 
 
 @pytest.fixture(autouse=True)
@@ -198,3 +203,16 @@ def test_a_copy_that_a_dead_hub_had_begun_is_made_by_the_next(hubs, monkeypatch)
     run_due(ours)
     assert get_digest(ours, "crew/left", "1") == image
     assert not ours.database.read_now(rules.is_due)
+
+
+def test_a_registry_that_stalls_delays_no_other_copy(hubs):
+    ours, other = hubs
+    other.push("crew/quick", "1", who="crew")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        for name, port in (("stalled", silent.getsockname()[1]), ("quick", other.port)):
+            words = [name, f"http://127.0.0.1:{port}/crew/quick", f"crew/{name}"]
+            assert copy_entry(["add", "--root", str(ours.root), *words]) == 0
+        running = start_due(ours)
+        wait_until(lambda: read_rule(ours, "quick").state == "done", "the second copy waits")
+        assert read_rule(ours, "stalled").state == "copying"
+        running.cancel()

@@ -110,3 +110,8 @@ def test_webhooks_and_builds_go_on(yard):
     olga.open("/r/crew/app/webhooks")
     assert "deploy" in olga.page
     assert "may no longer" not in olga.page
+
+
+def test_an_administrator_makes_an_image_official_before_any_other_is(yard):
+    answer = Tool(yard, "admiral").call("PATCH", APP, namespace="library")
+    assert (answer.status, answer.json["namespace"]) == (200, "library")

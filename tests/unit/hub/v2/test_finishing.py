@@ -72,7 +72,7 @@ def test_finishing_again_after_a_failure_before_the_put(hub):
 def test_a_checked_session_belongs_to_nobody_else(tmp_path):
     session = Session("id", 1, tmp_path / "id")
     owner = session.take()
-    session.append(owner, [CONTENT])
+    session.append(owner, CONTENT)
     session.check(owner, digest_of(CONTENT))
     assert not session.is_idle, "it would be met again by its file, as another session"
     with pytest.raises(UploadInvalid):

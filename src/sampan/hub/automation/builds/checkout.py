@@ -27,6 +27,7 @@ CONFIG = "config"
 # who owns a repository below a folder that an administrator opened doesn't matter: it is only read
 _ANY_OWNER = "[safe]\n\tdirectory = *\n"
 SSH_PORT = 22
+SILENCE_S = 60  # of a git server, before a build gives up its place
 _DEPTH_MOST = 4  # of submodules in submodules
 _SUBMODULES_MOST = 50
 
@@ -92,6 +93,7 @@ class Checkout:
         home = scratch / "home"
         await self.workers.run(_prepare, home, key)
         settings = ["http.followRedirects=false", "http.proxy="]
+        settings += ["http.lowSpeedLimit=1", f"http.lowSpeedTime={SILENCE_S}"]
         if remote.scheme == "file":
             config = str(home / CONFIG)
             return Git(
@@ -112,7 +114,7 @@ class Checkout:
             *("ssh", "-F", "/dev/null", "-oBatchMode=yes", "-oStrictHostKeyChecking=accept-new"),
             *(f"-oUserKnownHostsFile={self.known_hosts}", f"-oHostName={address}"),
             *(f"-oHostKeyAlias={_known_as(remote)}", "-oConnectTimeout=20", "-oForwardAgent=no"),
-            "-oIdentityAgent=none",
+            *("-oIdentityAgent=none", f"-oServerAliveInterval={SILENCE_S // 3}"),
         ]
         if home is not None:
             words += [f"-i{home / 'key'}", "-oIdentitiesOnly=yes"]

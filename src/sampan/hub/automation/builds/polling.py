@@ -9,7 +9,9 @@ import logging
 import tempfile
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from weakref import WeakValueDictionary
 
 from sqlalchemy import Connection
 
@@ -29,7 +31,8 @@ log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 10.0
 LIMIT_S = 120
-AT_ONCE = 4
+AT_ONCE = 64
+PER_HOST = 4
 
 
 def enqueue_matching(
@@ -68,24 +71,35 @@ class Poller:
         self._queued = queued
         self._clock_ns = clock_ns
         self._places = asyncio.Semaphore(AT_ONCE)
+        self._hosts: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+        self._busy: set[int] = set()  # ids of repositories
 
     async def run(self) -> None:
-        """Until cancelled."""
-        await repeat(self.round, every_s=LOOK_EVERY_S, complaint="sources not polled")
-
-    async def round(self) -> None:
-        now = self._clock_ns()
-        due = await self._database.read(lambda connection: sources.list_due(connection, now))
+        """Poll sources as they become due, until cancelled; none waits for another git server."""
         async with TaskGroup() as tasks:
-            for source in due:
-                tasks.create_task(self._poll(source))
+            start = partial(self.start_due, tasks)
+            await repeat(start, every_s=LOOK_EVERY_S, complaint="sources not polled")
+
+    async def start_due(self, tasks: TaskGroup) -> None:
+        """Start a task for each source that is due and isn't being polled."""
+        now, busy = self._clock_ns(), set(self._busy)
+        for source in await self._database.read(partial(sources.list_due, now_ns=now)):
+            if source.repository_id not in busy:
+                self._busy.add(source.repository_id)
+                tasks.create_task(self._poll_once(source))
+
+    async def _poll_once(self, source: Source) -> None:
+        try:
+            await self._poll(source)
+        except Exception:  # the boundary of the task: the source stays due
+            log.exception("poll not recorded repository=%s", source.repository_id)
+        finally:
+            self._busy.discard(source.repository_id)
 
     async def _poll(self, source: Source) -> None:
         error, refs = "", {}
         try:
-            async with self._places:
-                async with asyncio.timeout(LIMIT_S):
-                    refs = await self._refs(source)
+            refs = await self._refs(source)
         except TimeoutError:
             error = f"no answer within {LIMIT_S} s"
         except SampanError as failure:
@@ -107,8 +121,10 @@ class Poller:
     async def _refs(self, source: Source) -> dict[str, str]:
         remote = parse_remote(source.url, self._folders)
         key = self._sealer.open(source.deploy_key) if source.deploy_key else ""
-        with tempfile.TemporaryDirectory(prefix="poll-", dir=self._scratch) as scratch:
-            return await self._checkout.refs(remote, Path(scratch), key=key)
+        host = self._hosts.setdefault(remote.host, asyncio.Semaphore(PER_HOST))
+        async with host, self._places, asyncio.timeout(LIMIT_S):
+            with tempfile.TemporaryDirectory(prefix="poll-", dir=self._scratch) as scratch:
+                return await self._checkout.refs(remote, Path(scratch), key=key)
 
 
 def _compare(connection: Connection, repository_id: int, refs: dict[str, str]) -> list[int]:

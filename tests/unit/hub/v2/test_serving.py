@@ -11,15 +11,17 @@ from pathlib import Path
 
 import pytest
 
-from sampan.hub.v2.sending import SENDERS
+from sampan.lib.workers import WORKERS
 from unit.hub.running import RunningRegistry
 
 CONTENT = os.urandom(8 << 20)  # more than the sockets of both sides hold
 
 
-@pytest.fixture(scope="module")
-def hub(tmp_path_factory):
+@pytest.fixture(scope="module", params=["sendfile", "pieces"])
+def hub(tmp_path_factory, request):
     with RunningRegistry(tmp_path_factory.mktemp("hub")) as running:
+        if request.param == "pieces":  # as with S3 or TLS
+            running.storage.local_path = lambda _digest: None
         running.path = f"/v2/team/app/blobs/{running.push_blob(CONTENT)}"
         yield running
 
@@ -44,7 +46,7 @@ def _descriptors(kind):
 
 def test_clients_that_read_nothing_keep_nobody_waiting(hub):
     """More of them than there are threads to send with."""
-    slow = [_ask(hub) for _ in range(SENDERS + 4)]
+    slow = [_ask(hub) for _ in range(WORKERS + 4)]
     try:
         for connection in slow:
             assert connection.recv(12) == b"HTTP/1.1 200"
@@ -65,7 +67,7 @@ def test_a_slow_client_gets_every_byte(hub):
                 break
             found.update(piece)
             if number < 5:
-                time.sleep(0.05)  # longer than the sender's patience
+                time.sleep(0.05)  # the socket fills up
         assert f"sha256:{found.hexdigest()}" == hub.path.rpartition("/")[2]
 
 
@@ -92,7 +94,7 @@ def test_who_goes_away_leaves_no_descriptor(hub):
 
 def test_bytes_that_are_missing_end_the_connection(hub, tmp_path):
     digest = hub.push_blob(b"whole" * 1000)
-    place = hub.storage.local_path(digest)
+    place = hub.storage._place(digest)
     place.write_bytes(b"whole" * 100)
     connection = http.client.HTTPConnection("127.0.0.1", hub.port, timeout=20)
     connection.request("GET", f"/v2/team/app/blobs/{digest}")

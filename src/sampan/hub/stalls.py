@@ -1,0 +1,76 @@
+"""Disconnect clients that neither read nor send for `LIMIT_S`.
+
+The kernel counts the bytes of each TCP connection, so no handler has to report progress, and a
+client that is merely slow is never disconnected. Neither is a client that waits for the hub: its
+request has arrived completely and it has taken all of the answer so far.
+"""
+
+import asyncio
+import fcntl
+import logging
+import socket
+import struct
+import termios
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+
+from aiohttp import web
+
+from sampan.lib.log import fields
+from sampan.lib.tasks import repeat
+
+log = logging.getLogger(__name__)
+
+Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+LIMIT_S = 600.0
+LOOK_EVERY_S = 15.0
+_TCP_INFO = struct.Struct("120xQQ")  # linux/tcp.h: tcpi_bytes_acked, tcpi_bytes_received
+
+
+def count_unsent(transport: asyncio.BaseTransport) -> int:
+    """Return the bytes in the socket's send buffer that the client hasn't acknowledged."""
+    found = fcntl.ioctl(transport.get_extra_info("socket"), termios.TIOCOUTQ, bytes(4))
+    return int(struct.unpack("i", found)[0])
+
+
+class StallWatch:
+    """Needs `note_request` among the application's middlewares. Belongs to the event loop."""
+
+    def __init__(self) -> None:
+        self._requests: dict[object, web.Request] = {}  # by connection
+        self._moved: dict[object, tuple[int, float]] = {}  # bytes so far, and since when
+
+    @web.middleware
+    async def note_request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        self._requests[request.protocol] = request
+        try:
+            return await handler(request)
+        finally:
+            del self._requests[request.protocol]
+
+    async def watch(self, server: web.Server) -> None:
+        """Disconnect the server's stalled clients until cancelled."""
+        look = partial(self._disconnect_stalled, server)
+        await repeat(look, every_s=LOOK_EVERY_S, complaint="stalled clients not disconnected")
+
+    async def _disconnect_stalled(self, server: web.Server) -> None:
+
+        before, self._moved, now = self._moved, {}, time.monotonic()
+        for connection in server.connections:
+            if (transport := connection.transport) is None or transport.is_closing():
+                continue
+            request, peer = self._requests.get(connection), transport.get_extra_info("socket")
+            with suppress(OSError):  # the client has just left
+                if request is not None and request.content.is_eof() and not count_unsent(transport):
+                    continue
+                counts = peer.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+                moved = sum(_TCP_INFO.unpack(counts))
+                known, since_s = before.get(connection, (moved, now))
+                self._moved[connection] = (moved, since_s if moved == known else now)
+                if moved == known and now - since_s >= LIMIT_S:
+                    path, address = request.path if request is not None else "", peer.getpeername()
+                    log.warning(fields("stalled client disconnected", remote=address[0], path=path))
+                    peer.shutdown(socket.SHUT_RDWR)  # unlike abort(), this also ends a sendfile
