@@ -6,12 +6,11 @@ scripts/settings-page --write    into the page, between its two marks
 
 import json
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 
 from sampan.daemon.builder_config import BuilderConfig
 from sampan.daemon.config import SETTINGS, Config
-from sampan.daemon.dockerd_settings import FIXED, Fixed
 from sampan.daemon.settings import Kind, Setting
 
 PAGE = Path(__file__).parents[2] / "docs" / "settings.md"
@@ -36,24 +35,6 @@ EXAMPLES = {  # of what no word describes, as daemon.json has it
     Kind.REGISTRIES: {"docker.elastic.co": {"mirrors": ["https://mirror.example"]}},
     Kind.MAP: {"max-size": "50m"},
 }
-_WORDS = {
-    Kind.TEXT: "text",
-    Kind.BOOLEAN: "true, false",
-    Kind.INTEGER: "number",
-    Kind.SIZE: '`"64m"`, number',
-    Kind.LIST: "list of texts",
-}
-_SOMETHING = {
-    Kind.ANY: True,
-    Kind.TEXT: "x",
-    Kind.INTEGER: 7,
-    Kind.LIST: ("x",),
-    Kind.MAP: {"x": "y"},
-}
-
-
-def _value(kind: Kind) -> str:
-    return _WORDS.get(kind) or f"`{json.dumps(EXAMPLES[kind])}`"
 
 
 def _default(value: object) -> str:
@@ -64,48 +45,27 @@ def _default(value: object) -> str:
     return f"`{' '.join(value) if isinstance(value, tuple) else value}`"
 
 
-def _flag(setting: Setting) -> str:
-    short = f"`-{setting.short}`, " if setting.short else ""
-    return f"{short}`--{setting.flag}`" if setting.flag else ""
-
-
-def _key(setting: Setting) -> str:
-    return f"`{setting.key}`" if setting.key else ""
-
-
-def _passing(fixed: Fixed) -> str:
-    kind = fixed.setting.kind
-    values = (True, False) if kind is Kind.BOOLEAN else (_SOMETHING[kind],)
-    passing = [str(value).lower() for value in values if fixed.fits(value)]
-    return "anything" if len(passing) == len(values) else " ".join(passing)
-
-
-def _row(cells: Sequence[str]) -> str:
-    return f"| {' | '.join(cells)} |".replace("|  |", "| |").replace("|  |", "| |")
+def _name(setting: Setting) -> str:
+    """Return the key, with the flag where that is spelled differently."""
+    names = [setting.key] if setting.key else []
+    if setting.flag and setting.flag != setting.key:
+        names.append(f"--{setting.flag}")
+    return ", ".join(f"`{name}`" for name in names) + (r" \*" if setting.live else "")
 
 
 def lines() -> Iterator[str]:
+    yield from ("", "Each key is also a flag (`--data-root`), unless the table names another one.")
     for setting in SETTINGS:
         if setting.field in SECTIONS:
             yield from ("", f"## {SECTIONS[setting.field]}", "")
-            yield _row(("key", "flag", "value in the file", "default", "reloaded", "what"))
-            yield "|---|---|---|---|---|---|"
-        yield _row(
-            (
-                _key(setting),
-                _flag(setting),
-                _value(setting.kind) if setting.key else "",
-                _default(getattr(Config(), setting.field)),
-                "yes" if setting.live else "",
-                setting.about,
-            )
-        )
-    yield from ("", "## Settings of dockerd without a choice", "")
-    yield "What asks for something that is so anyway passes: files made for dockerd work."
-    yield "The rest is refused with the reason, which also says what passes if no value is named."
-    yield from ("", "| key | flag | passes | reason |", "|---|---|---|---|")
-    for each in FIXED:
-        yield _row((_key(each.setting), _flag(each.setting), _passing(each), each.reason))
+            yield from ("| key | default | meaning |", "|---|---|---|")
+        about = setting.about + ("" if setting.flag else " (no flag)")
+        if setting.kind in EXAMPLES:
+            about += f": `{json.dumps(EXAMPLES[setting.kind])}`"
+        elif setting.kind is Kind.LIST:
+            about += " (a list)"
+        default = _default(getattr(Config(), setting.field))
+        yield f"| {_name(setting)} | {default} | {about} |".replace("|  |", "| |")
 
 
 def made() -> str:

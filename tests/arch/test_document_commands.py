@@ -1,8 +1,7 @@
 """Documents as tests: every `sampan` or `docker` command that they show is one that there is.
 
-Fenced blocks without a language are shell. Commands in them are parsed, never run: verbs, flags and
-the number of arguments, by the grammars of our own command lines (`docker` takes the same words).
-Blocks of output say ```text.
+Fenced blocks marked `sh` or not at all are shell. Our own command lines parse their verbs, flags
+and arguments here; acceptance/test_manual.py runs them.
 """
 
 import argparse
@@ -43,7 +42,7 @@ class Wrong(Exception):
 
 def shell(path: Path) -> Iterator[str]:
     for language, block in _FENCE.findall(path.read_text()):
-        if not language and not _DRAWING.search(block):
+        if language in {"", "sh"} and not _DRAWING.search(block):
             yield block
 
 
@@ -176,7 +175,7 @@ def test_a_wrong_command_is_found(line: str) -> None:
 
 def test_the_tutorials_are_read() -> None:
     """Not one big drawing: as many commands as a tutorial has."""
-    for name in ("tutorial-microblog.md", "tutorial-cloud-native.md"):
-        blocks = shell(ROOT / "docs" / name)
+    for name in ("microblog", "cloud-native-app"):
+        blocks = shell(ROOT / "examples" / name / "README.md")
         found = [each for block in blocks for each in commands(block) if ours(each)]
         assert len(found) > 35, f"{name}: {len(found)}"

@@ -40,10 +40,14 @@ def test_links_lead_somewhere(path: Path) -> None:
         assert not anchor or anchor in _anchors(target), f"{path.name}: no heading for {link}"
 
 
-def test_readme_names_every_document() -> None:
-    linked = {(ROOT / link).resolve() for link in _LINK.findall(_prose(ROOT / "README.md"))}
-    missing = [path.name for path in (ROOT / "docs").rglob("*.md") if path not in linked]
-    assert not missing
+@pytest.mark.parametrize(
+    ("index", "folder"),
+    [("README.md", "docs"), ("docs/internals/architecture.md", "docs/internals")],
+)
+def test_every_page_is_in_an_index(index: str, folder: str) -> None:
+    page = ROOT / index
+    linked = {(page.parent / link).resolve() for link in _LINK.findall(_prose(page))}
+    assert [path.name for path in (ROOT / folder).glob("*.md") if path not in {page, *linked}] == []
 
 
 def test_pictures_are_shown_and_small() -> None:
@@ -88,13 +92,13 @@ def test_every_library_has_one_line() -> None:
 
 
 def test_defences_name_code_and_tests_that_are_there() -> None:
-    text = (ROOT / "docs" / "security.md").read_text().partition("## Threats and defences")[2]
+    text = (ROOT / "docs" / "internals" / "threats.md").read_text()
     entries = re.split(r"^- \*\*", text, flags=re.MULTILINE)[1:]
     assert entries
     for entry in entries:
         code, _, tests = entry.partition("  Code:")[2].partition("Tests:")
         for folder, names in ((ROOT / "src" / "sampan", code), (ROOT / "tests", tests)):
             files = re.findall(r"`([^`]+)`", names)
-            assert files, f"security.md names no file: {entry}"
+            assert files, f"threats.md names no file: {entry}"
             missing = [name for name in files if not (folder / name).exists()]
-            assert not missing, f"security.md names files that have moved: {missing}"
+            assert not missing, f"threats.md names files that have moved: {missing}"
