@@ -58,7 +58,13 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     stack.push_async_callback(_leave, network, layout, core)
     await network.start()
     monitors = f"{instance.cgroup_parent}/monitors"
-    tasks = TaskService(instance.exec_root, layout=layout, workers=workers, monitors=monitors)
+    tasks = TaskService(
+        instance.exec_root,
+        layout=layout,
+        workers=workers,
+        monitors=monitors,
+        log_queues=instance.data_root / "log-queues",
+    )
     await tasks.start()
     stack.push_async_callback(tasks.close)
     volume_store = VolumeStore(documents=core.storage.documents("volume"), root=instance.volumes)

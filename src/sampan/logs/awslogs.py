@@ -1,19 +1,25 @@
-"""The options of `awslogs`, refused in dockerd's words, and what they mean to the monitor.
+"""The `awslogs` driver: its options, and events of a CloudWatch Logs stream.
+
+With a pattern, the lines up to the next match are one event. A line without text is no event.
+https://docs.aws.amazon.com/AmazonCloudWatchLogs/latest/APIReference/API_PutLogEvents.html
 
 The region comes from the options or AWS_REGION. Amazon's metadata services are never asked, neither
-for the region nor for keys (see runtime/monitor/awssign.py): `awslogs-credentials-endpoint`, which
+for the region nor for keys (see awssign.py): `awslogs-credentials-endpoint`, which
 names a path on one of them, is refused.
 """
 
+import json
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import AsyncGenerator, Iterator, Mapping
 from typing import Any
 from urllib.parse import urlsplit
 
 from sampan.errors import InvalidArgument
-from sampan.logs import tags
+from sampan.logs import awssign, tags
+from sampan.logs.destinations import HttpDestination
 from sampan.logs.goerrors import find_int, read_flag
+from sampan.logs.queue import QueuedLine
 
 _FLAGS = ("awslogs-create-group", "awslogs-create-stream")
 _NUMBERS = ("awslogs-force-flush-interval-seconds", "awslogs-max-buffered-events")
@@ -25,6 +31,7 @@ OPTIONS = frozenset(
 )
 EVENT_BYTES = 262144 - 26  # what CloudWatch takes, less its own part
 EVERY_S, BUFFERED = 5, 4096
+_BATCH, _BATCH_BYTES = 10_000, 1 << 20  # the most that one request may hold
 _EMF = "json/emf"
 _DATE_PARTS = {  # strftime's, as patterns
     "%a": "(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)",
@@ -51,7 +58,7 @@ _DATE_PARTS = {  # strftime's, as patterns
 
 
 def check(options: Mapping[str, str]) -> None:
-    """Raises InvalidArgument."""
+    """Raise InvalidArgument for options that can't be used."""
     if not options.get("awslogs-group"):
         raise InvalidArgument("must specify a value for log opt 'awslogs-group'")
     for name in _FLAGS:
@@ -72,7 +79,7 @@ def check(options: Mapping[str, str]) -> None:
                 f"you cannot configure log opt '{_DATES}' or '{_PATTERN}' "
                 f"when log opt 'awslogs-format' is set to '{_EMF}'"
             )
-    tags.pattern(_pattern(options))
+    tags.pattern(_make_pattern(options))
     if options.get(_KEYS):
         raise InvalidArgument(
             f"log opt '{_KEYS}' isn't supported: give the daemon keys in its environment "
@@ -81,58 +88,132 @@ def check(options: Mapping[str, str]) -> None:
 
 
 def check_complete(options: Mapping[str, str]) -> None:
-    """What dockerd finds out at a container's start only. Raises InvalidArgument."""
-    region = _region(options)
+    """Check the options that dockerd checks at a container's start only. Raises InvalidArgument."""
+    region = _choose_region(options)
     if not re.fullmatch("[a-z0-9-]+", region):
         raise InvalidArgument(
             "failed to initialize logging driver: cannot determine region for awslogs driver: "
             + (f"'{region}' is none" if region else "set awslogs-region or the daemon's AWS_REGION")
         )
-    _place(options)
+    _choose_url(options)
 
 
-def _region(options: Mapping[str, str]) -> str:
+def _choose_region(options: Mapping[str, str]) -> str:
     return options.get("awslogs-region") or os.environ.get("AWS_REGION", "")
 
 
-def _pattern(options: Mapping[str, str]) -> str:
+def _make_pattern(options: Mapping[str, str]) -> str:
     if dates := options.get(_DATES):
         return re.sub("%.", lambda found: _DATE_PARTS.get(found[0], ""), dates)
     return options.get(_PATTERN, "")
 
 
-def _place(options: Mapping[str, str]) -> dict[str, Any]:
-    region = _region(options)
+def _choose_url(options: Mapping[str, str]) -> str:
+    region = _choose_region(options)
     suffix = ".cn" if region.startswith("cn-") else ""
     url = options.get("awslogs-endpoint") or f"https://logs.{region}.amazonaws.com{suffix}"
     try:
         parts = urlsplit(url)
-        port = parts.port or {"http": 80, "https": 443}[parts.scheme]
-    except (KeyError, ValueError) as error:
+        _ = parts.port
+    except ValueError as error:
         raise InvalidArgument(f"invalid awslogs-endpoint '{url}'") from error
-    if not parts.hostname or parts.path not in {"", "/"} or parts.username:
+    is_plain = parts.hostname and parts.path in {"", "/"} and not parts.username
+    if parts.scheme not in {"http", "https"} or not is_plain:
         raise InvalidArgument(f"invalid awslogs-endpoint '{url}'")
-    return {
-        "network": "tcp+tls" if parts.scheme == "https" else "tcp",
-        "tls": {"ca": "", "cert": "", "key": "", "verify": True},
-        "host": parts.hostname,
-        "port": port,
-        "authority": parts.netloc,
-    }
+    return f"{parts.scheme}://{parts.netloc}/"
 
 
-def settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
     stream = tags.render(options.get("tag") or "{{.FullID}}", facts)
     return {
-        **_place(options),
-        "region": _region(options),
+        "url": _choose_url(options),
+        "region": _choose_region(options),
         "group": options["awslogs-group"],
         "stream": options.get("awslogs-stream") or stream,
         "create_group": read_flag(options.get("awslogs-create-group", "")),
         "create_stream": read_flag(options.get("awslogs-create-stream") or "true"),
-        "pattern": _pattern(options),
+        "pattern": _make_pattern(options),
         "form": options.get("awslogs-format", ""),
         "line_bytes": EVENT_BYTES,
         "every_s": int(options.get(_NUMBERS[0]) or EVERY_S),
         "buffer_messages": int(options.get(_NUMBERS[1]) or BUFFERED),
     }
+
+
+class AwsDestination(HttpDestination):
+    _has_stream = False
+
+    async def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
+        groups = list(self._group_lines(lines))
+        if self.settings["pattern"] and len(groups) > 1:
+            groups.pop()  # the last event may go on in lines that are still to come
+        newline = "\n" if self.settings["pattern"] else ""
+        most = min(_BATCH, self.settings["buffer_messages"])
+        events: list[dict[str, Any]] = []
+        size, last = 0, lines[0]
+        for group in groups:
+            text = "".join(line.text + newline for line in group)
+            cost = len(text.encode()) + 26
+            if events and (len(events) == most or size + cost > _BATCH_BYTES):
+                await self._put_events(events)
+                yield last
+                events, size = [], 0
+            if text:
+                events.append({"timestamp": group[0].time_ns // 1_000_000, "message": text})
+            size, last = size + cost, group[-1]
+        if events:
+            await self._put_events(events)
+        yield last
+
+    def _group_lines(self, lines: list[QueuedLine]) -> Iterator[list[QueuedLine]]:
+        """Yield the lines of each event."""
+        begins = re.compile(self.settings["pattern"]).search  # the empty pattern matches all lines
+        group: list[QueuedLine] = []
+        size = 0
+        for line in lines:
+            cost = len(line.text.encode()) + 1
+            if group and (begins(line.text) or size + cost > EVENT_BYTES):
+                yield group
+                group, size = [], 0
+            group.append(line)
+            size += cost
+        yield group
+
+    async def _put_events(self, events: list[dict[str, Any]]) -> None:
+        """Send events, creating the stream if it is missing; drop them if they are refused."""
+        events.sort(key=lambda event: event["timestamp"])  # the clock may have been set back
+        for _ in range(2):
+            if self.settings["create_stream"] and not self._has_stream:
+                await self._create_stream()
+            failure = await self._call("PutLogEvents", logEvents=events)
+            self._has_stream = "ResourceNotFoundException" not in failure
+            if self._has_stream:
+                break
+        if "InvalidParameterException" in failure:
+            self.report(failure)
+        elif failure:
+            raise ConnectionError(failure)
+
+    async def _create_stream(self) -> None:
+        failure = await self._call("CreateLogStream")
+        if "ResourceNotFoundException" in failure and self.settings["create_group"]:
+            failure = await self._call("CreateLogGroup") or await self._call("CreateLogStream")
+        if failure:
+            raise ConnectionError(failure)
+
+    async def _call(self, action: str, **arguments: object) -> str:
+        """Make a signed request for the group or stream; return AWS's complaint, or ""."""
+        arguments["logGroupName"] = self.settings["group"]
+        if action != "CreateLogGroup":
+            arguments["logStreamName"] = self.settings["stream"]
+        body = json.dumps(arguments, ensure_ascii=False).encode()
+        headers = {
+            "Content-Type": "application/x-amz-json-1.1",
+            "X-Amz-Target": f"Logs_20140328.{action}",
+        }
+        if self.settings["form"] and action == "PutLogEvents":
+            headers["X-Amzn-Logs-Format"] = self.settings["form"]
+        host = urlsplit(self.settings["url"]).netloc
+        headers |= awssign.sign(host, self.settings["region"], "logs", headers, body)
+        status, said = await self.post(headers | {"Host": host}, body)
+        return "" if status == 200 or "ResourceAlreadyExistsException" in said else said

@@ -3,7 +3,7 @@
 `json-file` and `local` are both written by the monitor in the json-file format and differ in what
 they keep by default: three files of 10 MB, or five of 20 MiB, compressed. With json-file a
 `max-size` of one's own means what it means to dockerd: one file, unless there's a `max-file`;
--1 is no limit. The lines of other drivers are sent by the monitor (`remotes`) and kept in a file
+-1 is no limit. The lines of other drivers are sent by the log sender and kept in a file
 like that of `local` besides, for `docker logs`: the cache, which has options of its own. Those of
 `journald` are read back from the journal. `none` keeps nothing. Plugins are refused.
 """
@@ -30,7 +30,7 @@ DRIVERS: dict[str, frozenset[str]] = {  # name -> options
     "none": frozenset(),
 }
 DEFAULT = "json-file"
-BUFFER_BYTES = 1 << 20
+BUFFER_BYTES = 100 << 20  # of a remote driver's queue on disk
 _UNLIMITED = "-1"
 _HUMAN_SIZE = re.compile(r"(\d+(?:\.\d+)?) ?([kmgtp]?)(?:i?b)?")
 

@@ -1,10 +1,17 @@
-"""The options of `fluentd`, refused in dockerd's words, and what they mean to the monitor.
+"""The `fluentd` driver: its options, and Fluentd's forward protocol, a MessagePack array a line.
 
-`fluentd-buffer-limit` counts bytes. `fluentd-max-retries` has no effect: a receiver that's away is
-tried for as long as the container lives.
+    [tag, time, {container_id, container_name, source, log, ...}, {"chunk": mark}]
+
+The mark is there if the receiver shall answer (`{"ack": mark}`); a line without an answer is sent
+again. `fluentd-buffer-limit` counts bytes of the queue. `fluentd-max-retries` has no effect: a
+receiver that is away is tried for as long as lines wait.
+https://github.com/fluent/fluentd/wiki/Forward-Protocol-Specification-v1
 """
 
-from collections.abc import Mapping
+import os
+import struct
+from base64 import b64encode
+from collections.abc import AsyncGenerator, Mapping
 from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
@@ -12,7 +19,9 @@ from sampan.errors import InvalidArgument
 from sampan.lib.goduration import format_duration
 from sampan.lib.units import parse_size_bytes
 from sampan.logs import tags
+from sampan.logs.destinations import SocketDestination
 from sampan.logs.goerrors import find_int, read_duration_s, read_flag
+from sampan.logs.queue import QueuedLine
 
 _FLAGS = ("fluentd-async", "fluentd-request-ack", "fluentd-sub-second-precision")
 _TIMEOUTS = ("fluentd-read-timeout", "fluentd-write-timeout")
@@ -23,20 +32,21 @@ OPTIONS = frozenset(
 )
 _HOST, _PORT = "127.0.0.1", 24224
 _MOST_RETRIES = 2**31 - 1
+_UNANSWERED = 1000  # messages; their answers fit into the connection's buffers
 
 
 def _parse_address(text: str) -> dict[str, Any]:
-    """Where to, as the monitor's connections want it. Raises InvalidArgument."""
+    """Return the destination's settings for a `fluentd-address`. Raises InvalidArgument."""
     if not text:
         return {"network": "tcp", "host": _HOST, "port": _PORT}
     try:
         parts = urlsplit(text if "://" in text else f"tcp://{text}")
-        return _place(parts)
+        return _read_url(parts)
     except ValueError as error:
         raise InvalidArgument(f"invalid fluentd-address ({text}): {error}") from error
 
 
-def _place(parts: SplitResult) -> dict[str, Any]:
+def _read_url(parts: SplitResult) -> dict[str, Any]:
     if parts.scheme == "unix":
         if not parts.path.lstrip("/"):
             raise ValueError("path is empty")
@@ -46,15 +56,13 @@ def _place(parts: SplitResult) -> dict[str, Any]:
     if parts.path:
         raise ValueError("should not contain a path element")
     where = {"host": parts.hostname or _HOST, "port": parts.port or _PORT}
-    if parts.scheme == "tcp":
-        return {"network": "tcp"} | where
-    return {"network": "tcp+tls", "tls": {"ca": "", "cert": "", "key": "", "verify": True}} | where
+    return {"network": "tcp" if parts.scheme == "tcp" else "tcp+tls"} | where
 
 
 def check(options: Mapping[str, str]) -> None:
-    """Raises InvalidArgument."""
+    """Raise InvalidArgument for options that can't be used."""
     _parse_address(options.get("fluentd-address", ""))
-    _buffer_bytes(options)
+    _read_buffer_bytes(options)
     read_duration_s(options.get("fluentd-retry-wait", ""))
     if text := options.get("fluentd-max-retries"):
         retries = find_int(text)
@@ -64,21 +72,21 @@ def check(options: Mapping[str, str]) -> None:
             raise InvalidArgument("invalid fluentd-max-retries: value out of range")
     for name in _FLAGS:
         read_flag(options.get(name, ""))
-    _renewal_s(options)
+    _read_renewal_s(options)
     for name in _TIMEOUTS:
         prefix = f"invalid value for {name}: value must be a duration"
         if read_duration_s(options.get(name, ""), f"{prefix}: ") < 0:
             raise InvalidArgument(f"{prefix} that is non-negative")
 
 
-def _buffer_bytes(options: Mapping[str, str]) -> int:
+def _read_buffer_bytes(options: Mapping[str, str]) -> int:
     try:
         return parse_size_bytes(options.get("fluentd-buffer-limit") or "1m")
     except ValueError as error:
         raise InvalidArgument(str(error)) from error
 
 
-def _renewal_s(options: Mapping[str, str]) -> float:
+def _read_renewal_s(options: Mapping[str, str]) -> float:
     found = read_duration_s(options.get(_RENEWAL, ""), f"invalid value for {_RENEWAL}: ")
     if found and not 0.1 <= found <= 10:
         shown = format_duration(int(found * 1e9))
@@ -88,7 +96,7 @@ def _renewal_s(options: Mapping[str, str]) -> float:
     return found
 
 
-def settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
     chosen = tags.chosen(options, facts)
     own = {"container_id": facts.id, "container_name": f"/{facts.name}"}
     found: dict[str, Any] = {
@@ -97,12 +105,64 @@ def settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
         "fields": own | {k: v for k, v in chosen.items() if k not in {"source", "log"}},
         "nanoseconds": read_flag(options.get("fluentd-sub-second-precision", "")),
         "answered": read_flag(options.get("fluentd-request-ack", "")),
-        "renew_s": _renewal_s(options),
+        "renew_s": _read_renewal_s(options),
         "patience_s": max(read_duration_s(options.get(name, "")) for name in _TIMEOUTS),
         "retry_s": read_duration_s(options.get("fluentd-retry-wait") or "1s"),
     }
     if "fluentd-buffer-limit" in options:
-        found["buffer_bytes"] = _buffer_bytes(options)
+        found["buffer_bytes"] = _read_buffer_bytes(options)
     if read_flag(options.get("fluentd-async", "")):
         found["drops"] = True
     return found
+
+
+def _pack_text(text: bytes) -> bytes:
+    size = len(text)
+    if size < 32:
+        return bytes([0xA0 | size]) + text
+    if size < 1 << 8:
+        return b"\xd9%c%b" % (size, text)
+    if size < 1 << 16:
+        return b"\xda" + struct.pack(">H", size) + text
+    return b"\xdb" + struct.pack(">I", size) + text
+
+
+def _pack_fields(fields: dict[str, str]) -> bytes:
+    return b"".join(_pack_text(k.encode()) + _pack_text(v.encode()) for k, v in fields.items())
+
+
+class FluentdDestination(SocketDestination):
+    async def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
+        if not self.settings["answered"]:
+            async for line in super().send(lines):
+                yield line
+            return
+        await self.connect()
+        for start in range(0, len(lines), _UNANSWERED):
+            marked = [(one, b64encode(os.urandom(18))) for one in lines[start:][:_UNANSWERED]]
+            for line, mark in marked:
+                await self.write(
+                    self._pack(line, b"\x81" + _pack_text(b"chunk") + _pack_text(mark))
+                )
+            for line, mark in marked:
+                await self.read_until(mark)
+                yield line
+
+    def encode(self, line: QueuedLine) -> list[bytes]:
+        return [self._pack(line, b"\x80")]
+
+    def _pack(self, line: QueuedLine, options: bytes) -> bytes:
+        fields = dict(self.settings["fields"])
+        if line.partial_id:
+            fields["partial_message"] = "true"
+            fields["partial_id"] = line.partial_id
+            fields["partial_ordinal"] = str(line.ordinal)
+            fields["partial_last"] = str(line.is_last).lower()
+        fields |= {"source": line.stream, "log": line.text}
+        second, nanos = divmod(line.time_ns, 1_000_000_000)
+        if self.settings["nanoseconds"]:
+            moment = b"\xd7\x00" + struct.pack(">II", second, nanos)
+        else:
+            moment = b"\xce" + struct.pack(">I", second)
+        record = b"\xde" + struct.pack(">H", len(fields)) + _pack_fields(fields)
+        return b"\x94" + _pack_text(self.settings["tag"].encode()) + moment + record + options

@@ -1,25 +1,38 @@
-"""The options of `gelf`, refused in dockerd's words, and what they mean to the monitor.
+"""The `gelf` driver: its options, and messages in Graylog's format 1.1, one JSON object a line.
 
-Two have no effect: a receiver that's away is tried for as long as the container lives, whatever
-`gelf-tcp-max-reconnect` says.
+Over TCP messages end with a NUL byte and are never compressed. Over UDP they are (gzip unless told
+otherwise), and one that doesn't fit into a datagram goes out in chunks: 1e 0f, 8 bytes that the
+chunks of a message share, the chunk's number, how many there are, the data.
+https://go2docs.graylog.org/current/getting_in_log_data/gelf.html
+
+`gelf-tcp-max-reconnect` has no effect: a receiver that is away is tried for as long as lines wait.
 """
 
+import json
+import os
+import zlib
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import urlsplit
 
 from sampan.errors import InvalidArgument
 from sampan.logs import tags
+from sampan.logs.destinations import SEVERITIES, SocketDestination
 from sampan.logs.goerrors import find_int
+from sampan.logs.queue import QueuedLine
 
 _COMPRESSION = ("gelf-compression-type", "gelf-compression-level")
 _RECONNECTION = ("gelf-tcp-max-reconnect", "gelf-tcp-reconnect-delay")
 OPTIONS = frozenset({"gelf-address", *_COMPRESSION, *_RECONNECTION})
 _TYPES = ("gzip", "zlib", "none")
+_WINDOW_BITS = {"gzip": 31, "zlib": 15}
+DATAGRAM_BYTES = 1420  # what passes an Ethernet with some headers on the way
+_CHUNK_BYTES = DATAGRAM_BYTES - 12
+_MOST_CHUNKS = 128
 
 
 def _parse_address(text: str) -> tuple[str, str, int]:
-    """Scheme, host and port."""
+    """Return scheme, host and port. Raises InvalidArgument."""
     if not text:
         raise InvalidArgument("gelf-address is a required parameter")
     try:
@@ -35,7 +48,7 @@ def _parse_address(text: str) -> tuple[str, str, int]:
 
 
 def check(options: Mapping[str, str]) -> None:
-    """Raises InvalidArgument."""
+    """Raise InvalidArgument for options that can't be used."""
     scheme, _, _ = _parse_address(options.get("gelf-address", ""))
     for name in _COMPRESSION:
         if name not in options:
@@ -57,7 +70,7 @@ def check(options: Mapping[str, str]) -> None:
             raise InvalidArgument(f'"{name}" must be a positive integer')
 
 
-def settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
     scheme, host, port = _parse_address(options["gelf-address"])
     chosen = tags.chosen(options, facts)
     extra = {
@@ -82,3 +95,36 @@ def settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
     if delay_s := int(options.get("gelf-tcp-reconnect-delay", "0")):
         found["retry_s"] = delay_s
     return found
+
+
+class GelfDestination(SocketDestination):
+    def encode(self, line: QueuedLine) -> list[bytes]:
+        if not line.data:
+            return []
+        fields = {
+            "version": "1.1",
+            "host": self.settings["host_name"],
+            "short_message": line.text,
+            "timestamp": line.time_ns // 1_000_000 / 1000,
+            "level": SEVERITIES[line.stream],
+        }
+        message = json.dumps(fields | self.settings["extra"], separators=(",", ":")).encode()
+        if self.settings["network"] == "tcp":
+            return [message + b"\0"]
+        if window_bits := _WINDOW_BITS.get(self.settings["compression"]):
+            message = zlib.compress(message, self.settings["level"], window_bits)
+        return split_message(message)
+
+
+def split_message(message: bytes) -> list[bytes]:
+    """Split a message into datagrams; return none if no receiver would take so many."""
+    if len(message) <= DATAGRAM_BYTES:
+        return [message]
+    starts = range(0, len(message), _CHUNK_BYTES)
+    if len(starts) > _MOST_CHUNKS:
+        return []
+    name = os.urandom(8)
+    return [
+        b"\x1e\x0f%b%c%c%b" % (name, number, len(starts), message[start : start + _CHUNK_BYTES])
+        for number, start in enumerate(starts)
+    ]

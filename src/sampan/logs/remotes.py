@@ -1,49 +1,66 @@
-"""The drivers that send lines elsewhere: their options, checks, and settings for the monitor."""
+"""The drivers that send lines elsewhere: their options, checks, and destinations."""
 
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from sampan.lib.dataclass import dataclass
-from sampan.logs import awslogs, fluentd, gelf, receivers, splunk, tags
+from sampan.logs import awslogs, fluentd, gelf, journald, splunk, syslog, tags
+from sampan.logs.destinations import Destination
 
 ATTRIBUTES = frozenset({"labels", "labels-regex", "env", "env-regex", "tag"})
 
 
-def _pass(options: Mapping[str, str]) -> None:
+def _accept(options: Mapping[str, str]) -> None:
     return
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Remote:
-    """`check` is for all options, also the daemon's own, which containers complete;
-    `check_complete` for those of a container. Both raise InvalidArgument."""
+class RemoteDriver:
+    """A driver's parts. `check` also sees the daemon's default options, which containers complete;
+    `check_complete` sees only those of a container. Both raise InvalidArgument."""
 
     options: frozenset[str]
     settings: Callable[[Mapping[str, str], tags.Facts], dict[str, Any]]
-    check: Callable[[Mapping[str, str]], None] = _pass
-    check_complete: Callable[[Mapping[str, str]], None] = _pass
+    destination: type[Destination]
+    check: Callable[[Mapping[str, str]], None] = _accept
+    check_complete: Callable[[Mapping[str, str]], None] = _accept
 
 
 REMOTES = {
-    "awslogs": Remote(
+    "awslogs": RemoteDriver(
         options=awslogs.OPTIONS | {"tag"},
-        settings=awslogs.settings,
+        settings=awslogs.make_settings,
+        destination=awslogs.AwsDestination,
         check=awslogs.check,
         check_complete=awslogs.check_complete,
     ),
-    "fluentd": Remote(
-        options=fluentd.OPTIONS | ATTRIBUTES, settings=fluentd.settings, check=fluentd.check
+    "fluentd": RemoteDriver(
+        options=fluentd.OPTIONS | ATTRIBUTES,
+        settings=fluentd.make_settings,
+        destination=fluentd.FluentdDestination,
+        check=fluentd.check,
     ),
-    "gelf": Remote(options=gelf.OPTIONS | ATTRIBUTES, settings=gelf.settings, check=gelf.check),
-    "journald": Remote(options=ATTRIBUTES, settings=receivers.journald_settings),
-    "splunk": Remote(
+    "gelf": RemoteDriver(
+        options=gelf.OPTIONS | ATTRIBUTES,
+        settings=gelf.make_settings,
+        destination=gelf.GelfDestination,
+        check=gelf.check,
+    ),
+    "journald": RemoteDriver(
+        options=ATTRIBUTES,
+        settings=journald.make_settings,
+        destination=journald.JournaldDestination,
+    ),
+    "splunk": RemoteDriver(
         options=splunk.OPTIONS | ATTRIBUTES,
-        settings=splunk.settings,
+        settings=splunk.make_settings,
+        destination=splunk.SplunkDestination,
         check_complete=splunk.check_complete,
     ),
-    "syslog": Remote(
-        options=receivers.SYSLOG_OPTIONS | ATTRIBUTES,
-        settings=receivers.syslog_settings,
-        check=receivers.check_syslog,
+    "syslog": RemoteDriver(
+        options=syslog.OPTIONS | ATTRIBUTES,
+        settings=syslog.make_settings,
+        destination=syslog.SyslogDestination,
+        check=syslog.check,
     ),
 }

@@ -1,15 +1,24 @@
-"""The options of `splunk`, refused in dockerd's words, and what they mean to the monitor.
+"""The `splunk` driver: its options, and events for Splunk's HTTP event collector.
+
+inline  {"line": text, "source": stream, "tag": ..., "attrs": {...}}
+json    the same with a line that is JSON embedded as it is
+raw     "tag key=value ... text"
 
 `splunk-verify-connection` has no effect: a collector that's away stops no container.
 """
 
-from collections.abc import Mapping
+import gzip
+import json
+import uuid
+from collections.abc import AsyncGenerator, Mapping
 from typing import Any
 from urllib.parse import urlsplit
 
 from sampan.errors import InvalidArgument
 from sampan.logs import tags
+from sampan.logs.destinations import HttpDestination
 from sampan.logs.goerrors import find_int, read_flag
+from sampan.logs.queue import QueuedLine
 
 _FLAGS = (
     *("splunk-insecureskipverify", "splunk-gzip"),
@@ -20,7 +29,9 @@ OPTIONS = frozenset(
     | {"splunk-capath", "splunk-caname", "splunk-format", "splunk-gzip-level", *_FLAGS}
 )
 EVERY_S = 5
-_PORTS = {"http": 80, "https": 443}
+_PATH = "/services/collector/event/1.0"
+_BATCH = 1000
+_REFUSALS = (400, 413)  # statuses that another try wouldn't change
 
 
 class _NotStarted(InvalidArgument):
@@ -29,7 +40,7 @@ class _NotStarted(InvalidArgument):
 
 
 def check_complete(options: Mapping[str, str]) -> None:
-    """What dockerd finds out at a container's start only. Raises InvalidArgument."""
+    """Check the options that dockerd checks at a container's start only. Raises InvalidArgument."""
     if "splunk-url" not in options:
         raise _NotStarted("splunk: splunk-url is expected")
     _parse_url(options["splunk-url"])
@@ -64,38 +75,32 @@ def _check_readable(path: str) -> None:
         raise _NotStarted(f"open {path}: {str(error.strerror).lower()}") from error
 
 
-def _parse_url(text: str) -> tuple[str, str, str, int]:
-    """Scheme, host and port as written, host, port."""
+def _parse_url(text: str) -> str:
+    """Return the address of the collector's endpoint. Raises InvalidArgument."""
     try:
         parts = urlsplit(text)
-        port = parts.port
+        _ = parts.port
     except ValueError as error:
         raise _NotStarted(f"splunk: failed to parse {text} as url value in splunk-url") from error
     wrong = parts.path not in {"", "/"} or parts.query or parts.fragment or parts.username
-    if parts.scheme not in _PORTS or not parts.hostname or wrong:
+    if parts.scheme not in {"http", "https"} or not parts.hostname or wrong:
         raise _NotStarted("splunk: expected format scheme://dns_name_or_ip:port for splunk-url")
-    return parts.scheme, parts.netloc, parts.hostname, port or _PORTS[parts.scheme]
+    return f"{parts.scheme}://{parts.netloc}{_PATH}"
 
 
-def settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
-    scheme, authority, host, port = _parse_url(options["splunk-url"])
+def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
     common = {"host": facts.hostname} | {
         name: options[f"splunk-{name}"]
         for name in ("source", "sourcetype", "index")
         if options.get(f"splunk-{name}")
     }
     return {
-        "network": "tcp+tls" if scheme == "https" else "tcp",
-        "host": host,
-        "port": port,
+        "url": _parse_url(options["splunk-url"]),
         "tls": {
             "ca": options.get("splunk-capath", ""),
-            "cert": "",
-            "key": "",
             "verify": not read_flag(options.get("splunk-insecureskipverify", "")),
             "name": options.get("splunk-caname", ""),
         },
-        "authority": authority,
         "token": options["splunk-token"],
         "common": common,
         "form": options.get("splunk-format", "inline"),
@@ -107,3 +112,50 @@ def settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
         "channel": read_flag(options.get("splunk-index-acknowledgment", "")),
         "every_s": EVERY_S,
     }
+
+
+def _is_json(text: str) -> bool:
+    """Return whether every JSON reader accepts the text, which excludes Python's NaN."""
+    try:
+        json.loads(text, parse_int=float, parse_constant=int)  # int("NaN") raises
+    except (ValueError, RecursionError):
+        return False
+    return True
+
+
+class SplunkDestination(HttpDestination):
+    async def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
+        for start in range(0, len(lines), _BATCH):
+            batch = lines[start : start + _BATCH]
+            if body := "".join(map(self._encode, batch)).encode():
+                await self._post_events(body)
+            yield batch[-1]
+
+    async def _post_events(self, body: bytes) -> None:
+        headers = {"Authorization": f"Splunk {self.settings['token']}"}
+        if self.settings["gzip"] is not None:
+            body = gzip.compress(body, self.settings["gzip"])
+            headers["Content-Encoding"] = "gzip"
+        if self.settings["channel"]:
+            headers["X-Splunk-Request-Channel"] = str(uuid.uuid4())
+        status, said = await self.post(headers, body)
+        if status in _REFUSALS:
+            self.report(said)
+        elif status != 200:
+            raise ConnectionError(said)
+
+    def _encode(self, line: QueuedLine) -> str:
+        form, tag, attrs = self.settings["form"], self.settings["tag"], self.settings["attrs"]
+        text = line.text
+        if form == "raw":
+            if not text.strip():  # the collector refuses such events
+                return ""
+            words = [tag, *(f"{name}={value}" for name, value in attrs.items()), text]
+            event = json.dumps(" ".join(filter(None, words)))
+        else:
+            value = text if form == "json" and _is_json(text) else json.dumps(text)
+            more = {"source": line.stream, "tag": tag, "attrs": attrs}
+            event = f'{{"line":{value},{json.dumps({k: v for k, v in more.items() if v})[1:]}'
+        second, nanos = divmod(line.time_ns, 1_000_000_000)
+        rest = {"time": f"{second}.{nanos // 1000:06d}"} | self.settings["common"]
+        return f'{{"event":{event},{json.dumps(rest)[1:]}'

@@ -36,7 +36,7 @@ from sampan.runtime.monitor.control import (
 from sampan.runtime.runtimes import RuntimeProgram
 from sampan.runtime.streams import TaskStream
 from sampan.runtime.stuck import end_monitor
-from sampan.runtime.task_spec import ExecSpec, ExitStatus, RemoteLog, TaskSpec
+from sampan.runtime.task_spec import ExecSpec, ExitStatus, TaskSpec
 from sampan.runtime.terminal_owner import make_root
 from sampan.runtime.warmth import GroupWarmth
 
@@ -188,22 +188,15 @@ class Task:
             raise Conflict(f"task {self.id} is running")
         if self.pid:
             await self.await_gone({"state": "exited"})
-        # a log's receiver may yet refuse the last lines, and the monitor ends when it's done
-        await self.detach(listening=bool(self.pid) and isinstance(self.spec.log, RemoteLog))
+        await self.detach()
         if self._is_stuck:
             await end_monitor(self.spec.state_dir)
             await self.program.delete(self.id)
         await self._workers.run(shutil.rmtree, self.spec.state_dir, ignore_errors=True)
 
-    async def detach(self, *, listening: bool = False) -> None:
-        """Let go of the monitor, which goes on by itself (a task never launched ends).
-
-        `listening`: what it has to say still gets into the daemon's log.
-        """
-        if listening:
-            self.control.leave()
-        else:
-            self.control.close()
+    async def detach(self) -> None:
+        """Let go of the monitor, which goes on by itself (a task never launched ends)."""
+        self.control.close()
         for work in filter(None, (self._waking, self._ending)):
             work.cancel()
         if self._burial is not None:

@@ -20,13 +20,11 @@ class LogTarget:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemoteLog:
-    """Where and how a monitor sends lines. `settings` are made by the drivers of `logs`, and read
-    by their other halves in runtime/monitor.
-    """
+    """The settings of a remote log driver, made by its module in `logs`, and of its queue."""
 
     driver: str
     settings: dict[str, Any]
-    buffer_bytes: int = 1 << 20  # what waits for the receiver
+    buffer_bytes: int = 100 << 20  # the most that waits on disk for the receiver
     drops: bool = False  # beyond that lines are dropped; else the container waits, for a while
     cache: LogTarget | None = None  # a copy that can be read back
 

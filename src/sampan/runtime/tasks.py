@@ -28,6 +28,7 @@ from sampan.linux.cgroups import CgroupLayout, own_procs_file
 from sampan.linux.pidfd import start_tick
 from sampan.runtime.exec_task import ExecTask
 from sampan.runtime.exit_records import KILLED, read_exit, write_exit
+from sampan.runtime.log_sender import LogSenderProcess
 from sampan.runtime.monitor import files, runningfile
 from sampan.runtime.monitor.client import Zygote, connect
 from sampan.runtime.monitor.control import MonitorGone
@@ -73,6 +74,7 @@ class TaskService:
     """Creates and adopts tasks. Owns the zygote between `start` and `close`.
 
     `monitors` is the control group that monitors live in, "" for this process's own.
+    `log_queues` is the folder in which the lines of remote log drivers wait; by default in `root`.
     """
 
     def __init__(
@@ -83,6 +85,7 @@ class TaskService:
         workers: Workers | None = None,
         python: str = sys.executable,
         monitors: str = "",
+        log_queues: Path | None = None,
     ) -> None:
         self._root = root
         self._layout = layout or CgroupLayout.detect()
@@ -90,7 +93,9 @@ class TaskService:
         self._programs = SeccompPrograms()
         self._sealed = SealedPrograms()
         self._monitors = self._layout.tracking_folders(monitors) if monitors else []
-        self._zygote = Zygote(python, [folder / "cgroup.procs" for folder in self._monitors])
+        groups = [folder / "cgroup.procs" for folder in self._monitors]
+        self._zygote = Zygote(python, groups)
+        self._log_sender = LogSenderProcess(log_queues or root / "log-queues", python, groups)
         self._warmth = GroupWarmth(own_procs_file(self._layout))
         self._patience_s = PATIENCE_S
         self._delete_patience_s = DELETE_PATIENCE_S
@@ -105,9 +110,11 @@ class TaskService:
             with suppress(OSError):  # not permitted: they stay in this process's
                 folder.mkdir(parents=True, exist_ok=True)
         self._zygote.start()
+        self._log_sender.resume()
 
     async def close(self) -> None:
         """End the zygote; monitors and containers go on."""
+        await self._log_sender.close()
         await self._workers.run(self._zygote.close)
         await self._workers.run(self._warmth.close)
         self._sealed.close()
@@ -130,6 +137,8 @@ class TaskService:
     async def begin(self, spec: TaskSpec) -> Task:
         """As `create`, for those who have work to do before they `await_ready`."""
         self.warm_up()
+        if isinstance(spec.log, RemoteLog):
+            self._log_sender.ensure()
         task = self._task(spec)
         try:
             await self._workers.run(self._prepare, spec, task.program)
@@ -265,7 +274,7 @@ class TaskService:
             "oom_file": str(oom_file or ""),
             "cgroup": spec.cgroup_path,
             "spool_dir": str(spec.spool_dir or beside),
-            "log": _log_settings(spec.log),
+            "log": _log_settings(spec.log, self._log_sender.root / spec.id),
         }
         return json.dumps(task).encode()
 
@@ -307,12 +316,16 @@ def _clear(spec: TaskSpec) -> None:
             path.unlink(missing_ok=True)
 
 
-def _log_settings(target: LogTarget | RemoteLog | None) -> dict[str, Any] | None:
+def _log_settings(target: LogTarget | RemoteLog | None, queue: Path) -> dict[str, Any] | None:
     if target is None:
         return None
     if isinstance(target, RemoteLog):
-        buffering = {"buffer_bytes": target.buffer_bytes, "drops": target.drops}
-        cache = _log_settings(target.cache)
+        buffering = {
+            "queue": str(queue),
+            "buffer_bytes": target.buffer_bytes,
+            "drops": target.drops,
+        }
+        cache = _log_settings(target.cache, queue)
         return {"driver": target.driver, "cache": cache, **buffering, **target.settings}
     return {
         "path": str(target.path),

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from integration.harness import BUSYBOX, Engine, docker_cli
-from unit.runtime.monitor.receivers import HttpReceiver
+from unit.logs.receivers import HttpReceiver
 
 pytestmark = pytest.mark.integration
 
@@ -143,23 +143,22 @@ def test_fluentd_gets_a_containers_lines(docker):
     assert docker("logs", "box").stdout == "hello\n"
 
 
-def test_the_daemons_log_says_that_a_collector_refuses_the_lines_of_a_short_container(
-    engine, docker
-):
-    with HttpReceiver(*[403] * 50, answer=b'{"text":"Invalid token","code":4}') as receiver:
+def test_lines_of_a_removed_container_outlast_refusals_and_a_killed_sender(engine, docker):
+    with HttpReceiver(403, 403, answer=b'{"text":"Invalid token","code":4}') as receiver:
         url = f"splunk-url=http://127.0.0.1:{receiver.port}"
         docker(
             *("run", "--rm", "--log-driver", "splunk", "--log-opt", url),
             *("--log-opt", "splunk-token=x", BUSYBOX, "echo", "hello"),
         )
-        said = (
-            'splunk: status 403: {"text":"Invalid token","code":4}',
-            "splunk: the container has ended, its last lines weren't taken",
-        )
         deadline = time.monotonic() + 60
-        while not all(text in engine.log.read_text() for text in said):
+        while 'splunk: status 403: {"text":"Invalid token","code":4}' not in engine.log.read_text():
             assert time.monotonic() < deadline
             time.sleep(0.1)
+        os.kill(int(re.findall(r"log sender started pid=(\d+)", engine.log.read_text())[-1]), 9)
+        while len(receiver.requests) < 3:
+            assert time.monotonic() < deadline
+            time.sleep(0.1)
+    assert b"hello" in receiver.requests[-1][2]
 
 
 def test_a_container_runs_and_ends_though_its_receiver_is_away(docker, tmp_path):

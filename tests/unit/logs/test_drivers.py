@@ -142,9 +142,9 @@ def test_rotation(driver, options, expected):
 @pytest.mark.parametrize(
     ("options", "expected"),
     [
-        ({}, Buffering(1 << 20, drops=False)),
-        ({"mode": "blocking"}, Buffering(1 << 20, drops=False)),
-        ({"mode": "non-blocking"}, Buffering(1 << 20, drops=True)),
+        ({}, Buffering(100 << 20, drops=False)),
+        ({"mode": "blocking"}, Buffering(100 << 20, drops=False)),
+        ({"mode": "non-blocking"}, Buffering(100 << 20, drops=True)),
         ({"mode": "non-blocking", "max-buffer-size": "64k"}, Buffering(1 << 16, drops=True)),
     ],
 )

@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -13,7 +14,8 @@ import pytest
 
 from programs import program
 from sampan.logs.journal import Journal, JournalFailed, NoJournal, parse_entry
-from sampan.runtime.monitor import journald
+from sampan.logs.journald import JournaldDestination
+from sampan.logs.queue import QueuedLine
 
 ID = "c" * 64
 
@@ -141,9 +143,7 @@ def test_a_real_journal_gives_back_what_the_driver_sent(tmp_path):
             assert daemon.poll() is None, (tmp_path / "said").read_text()
             assert time.monotonic() < deadline
             time.sleep(0.05)
-        journal = journald.Journal({"fields": {"CONTAINER_ID_FULL": ID, "COM_X": "1"}})
-        import socket
-
+        journal = JournaldDestination({"fields": {"CONTAINER_ID_FULL": ID, "COM_X": "1"}}, print)
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
             sender.connect(str(address))
             for stream, piece in (
@@ -152,7 +152,8 @@ def test_a_real_journal_gives_back_what_the_driver_sent(tmp_path):
                 ("stdout", b"half "),
                 ("stdout", b"whole\n"),
             ):
-                sender.send(journal.encode(stream, piece)[0])
+                line = QueuedLine(stream, 0, "", 0, piece.endswith(b"\n"), piece.rstrip(b"\n"))
+                sender.send(journal.encode(line)[0])
         reader = Journal(["nsenter", "-m", f"-t{daemon.pid}", "journalctl"])
 
         async def follow():

@@ -19,7 +19,6 @@ from typing import Any
 from sampan.lib.log import fields
 from sampan.linux.nulldevice import open_null
 from sampan.runtime.monitor import zygote
-from sampan.runtime.monitor.awssign import ENVIRONMENT as AWS
 from sampan.runtime.monitor.connections import SOCKET_NAME
 from sampan.runtime.monitor.control import RUNTIME_S, MonitorGone, MonitorSilent
 
@@ -48,7 +47,7 @@ class Zygote:
         try:
             self._process = subprocess.Popen(
                 [self._python, "-I", "-S", zygote.__file__, str(theirs.fileno()), *self._groups],
-                env={"PATH": os.defpath} | {k: os.environ[k] for k in AWS if k in os.environ},
+                env={"PATH": os.defpath},
                 cwd="/",
                 pass_fds=[theirs.fileno()],
                 stdin=null,

@@ -128,10 +128,6 @@ class ControlConnection(asyncio.Protocol):
         if self._transport is not None:
             self._transport.close()
 
-    def leave(self) -> None:
-        """Only listen from now on, until the monitor ends."""
-        self.closing = True
-
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport

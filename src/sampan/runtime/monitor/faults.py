@@ -24,7 +24,7 @@ def write_trace(error: Exception) -> None:
         return
 
 
-class Notice(Exception):
+class MonitorNotice(Exception):
     """Nothing's wrong with the monitor, but somebody should know."""
 
 
@@ -39,7 +39,7 @@ class Faults:
         self._count += 1
         if self._count > LIMIT:
             return
-        if isinstance(error, Notice):
+        if isinstance(error, MonitorNotice):
             self._tell({"event": "fault", "what": str(error)})
             return
         write_trace(error)

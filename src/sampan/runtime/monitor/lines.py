@@ -53,13 +53,13 @@ class Cutter:
         return pieces
 
 
-class Parts:
+class PieceCounter:
     """The pieces of long lines, named and counted as Docker does."""
 
     def __init__(self) -> None:
         self._open: dict[str, tuple[str, int]] = {}  # by stream: the line's name, pieces so far
 
-    def next(self, stream: str, *, last: bool) -> tuple[str, int]:
+    def count(self, stream: str, *, last: bool) -> tuple[str, int]:
         """The name of a piece's line and its number from 1; no name for a line of one piece."""
         name, count = self._open.pop(stream, ("", 0))
         if last and not count:

@@ -74,7 +74,6 @@ def record(text: bytes, tail: str) -> bytes:
 
 class LogFile:
     holds_back = False  # a disk is waited for in write(2) itself
-    pending = False
 
     def __init__(
         self,

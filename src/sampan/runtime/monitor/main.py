@@ -31,7 +31,7 @@ from sampan.runtime.monitor import exitfile, files, plainjson, runningfile
 from sampan.runtime.monitor.connections import SOCKET_NAME, Control, Listener, send_line
 from sampan.runtime.monitor.execs import Exec, streams_of
 from sampan.runtime.monitor.faults import Faults, write_trace
-from sampan.runtime.monitor.logs import open_log
+from sampan.runtime.monitor.logfile import LogFile
 from sampan.runtime.monitor.loop import Children, Loop
 from sampan.runtime.monitor.oci import Runtime
 from sampan.runtime.monitor.oom import OomWatch
@@ -42,6 +42,7 @@ from sampan.runtime.monitor.stdio import Stdio
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.runtime.monitor.connections import Request
+    from sampan.runtime.monitor.logqueue import QueueWriter
 
 OUTPUT_GRACE_S = 2.0  # a pipe that someone else keeps open is read this long after the exit
 
@@ -60,13 +61,12 @@ class Monitor:
         words = [str(part) for part in argv]
         self.runtime = Runtime(words, self.children, program)
         self._quick = QuickRuntime(words, str(task["cgroup"]))
-        self._log = open_log(task["log"], self.loop, self.children, self._log_changed)
         self.stdio = Stdio(
             self.loop,
             terminal=bool(task["terminal"]),
             open_stdin=bool(task["open_stdin"]),
             stdin_once=bool(task["stdin_once"]),
-            log=self._log,
+            log=self._open_log(task["log"]),
             spool_dir=str(task["spool_dir"]),
         )
         rows, columns = int(str(task["rows"])), int(str(task["columns"]))
@@ -84,6 +84,17 @@ class Monitor:
         self._listener = Listener(self.loop, self._opened)
         self._add_control(_socket.socket(fileno=control))
         self._controls[0].send({"event": "ready"})
+
+    def _open_log(self, settings: object) -> LogFile | QueueWriter | None:
+        if not isinstance(settings, dict):
+            return None
+        if "driver" not in settings:
+            return LogFile(**settings, expect=self.children.expect)
+        from sampan.runtime.monitor.logqueue import QueueWriter  # most monitors do without
+
+        cache = settings.pop("cache")
+        file = LogFile(**cache, expect=self.children.expect) if cache else None
+        return QueueWriter(self.loop, settings, file, lambda: self.stdio.log_changed())  # noqa: PLW0108 - stdio is made later
 
     # -- clients
 
@@ -340,14 +351,9 @@ class Monitor:
             self._record()
         self._quit_if_done()
 
-    def _log_changed(self) -> None:
-        self.stdio.log_changed()
-        self._quit_if_done()
-
     def _quit_if_done(self) -> None:
         if self._state == "gone":
-            logged = self._log is None or not self._log.pending
-            done = logged and not self.stdio.outlets and not self._execs
+            done = not self.stdio.outlets and not self._execs
         else:
             done = self._state == "created" and not self._controls
         if done:

@@ -1,8 +1,8 @@
 """JSON for the zygote and the monitors, without the `json` package.
 
 `json` pulls in `re` and `enum`, which would be more memory than the rest of a monitor; the C
-scanner that it wraps is all that is needed. Texts are ours on both ends, so there are no floats
-and no custom types.
+scanner that it wraps is all that is needed. Texts are ours on both ends, so there are no custom
+types.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-class Context:
+class _ScanOptions:
     strict = True
     object_hook = None
     object_pairs_hook = None
@@ -23,7 +23,7 @@ class Context:
     parse_constant: Callable[[str], object] = float
 
 
-_scan = _json.make_scanner(Context)  # type: ignore[arg-type]  # any object with these members
+_scan = _json.make_scanner(_ScanOptions)  # type: ignore[arg-type]  # any object with these members
 
 
 def decode(data: bytes) -> dict[str, object]:
@@ -42,7 +42,7 @@ def encode(value: object) -> str:
         return "null"
     if value is True or value is False:
         return "true" if value else "false"
-    if isinstance(value, int):
+    if isinstance(value, int | float):
         return str(value)
     if isinstance(value, str):
         return _json.encode_basestring_ascii(value)

@@ -5,7 +5,7 @@
     clients --> Stdin --pipe/pty--> container
 
 Invariants: what a client gets is what was read after it attached, in order; the log gets
-everything; reading stops only while an outlet (outlet.py) or the log (remote.py) holds back.
+everything; reading stops only while an outlet (outlet.py) or the log (logqueue.py) holds back.
 A terminal lasts as long as its process, however often everybody closes it (hangup.py).
 """
 
@@ -26,7 +26,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from sampan.runtime.monitor.logs import Log
+    from sampan.runtime.monitor.logfile import LogFile
+    from sampan.runtime.monitor.logqueue import QueueWriter
     from sampan.runtime.monitor.loop import Handler
 
 STDOUT, STDERR = 1, 2
@@ -60,7 +61,7 @@ class Stdio:
         terminal: bool,
         open_stdin: bool,
         stdin_once: bool,
-        log: Log | None,
+        log: LogFile | QueueWriter | None,
         spool_dir: str,
     ) -> None:
         self.terminal = terminal

@@ -7,21 +7,15 @@ say so.
 https://docs.aws.amazon.com/IAM/latest/UserGuide/create-signed-request.html
 """
 
-from __future__ import annotations
-
 import os
 import time
 from hashlib import sha256
 from hmac import digest
-
-ENVIRONMENT = (  # what the zygote passes on
-    *("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"),
-    *("AWS_SHARED_CREDENTIALS_FILE", "AWS_PROFILE", "HOME"),
-)
+from pathlib import Path
 
 
 def find_keys() -> tuple[str, str, str]:
-    """Id, secret and session token, each maybe empty."""
+    """Return the key's id, its secret and the session token; each may be empty."""
     found = os.environ
     if found.get("AWS_ACCESS_KEY_ID") and found.get("AWS_SECRET_ACCESS_KEY"):
         token = found.get("AWS_SESSION_TOKEN", "")
@@ -39,7 +33,7 @@ def read_profile(path: str, profile: str) -> dict[str, str]:
     found: dict[str, str] = {}
     inside = False
     try:
-        with open(path, encoding="utf-8", errors="replace") as source:
+        with Path(path).open(encoding="utf-8", errors="replace") as source:
             for line in source:
                 text = line.strip()
                 if text.startswith("["):
@@ -55,7 +49,7 @@ def read_profile(path: str, profile: str) -> dict[str, str]:
 def sign(
     authority: str, region: str, service: str, headers: dict[str, str], body: bytes
 ) -> dict[str, str]:
-    """The headers that a POST to `/` needs besides its own."""
+    """Return the headers that sign a POST to `/`; none without keys."""
     identifier, secret, token = find_keys()
     if not identifier:
         return {}

@@ -1,10 +1,12 @@
 """CloudWatch Logs as moto serves it; AWS's own library reads what came."""
 
+import json
+from functools import partial
+
 import pytest
 
-from sampan.runtime.monitor import awssign
-from sampan.runtime.monitor.awslogs import AwsLogs
-from unit.runtime.monitor.receivers import FACTS, HttpReceiver, Running, settings_of
+from sampan.logs import awssign
+from unit.logs.receivers import FACTS, HttpReceiver
 
 
 @pytest.fixture(scope="module")
@@ -34,15 +36,10 @@ def client(endpoint):
     one.close()
 
 
-def start(endpoint, group, **options):
-    settings = settings_of(
-        "awslogs",
-        awslogs_endpoint=endpoint,
-        awslogs_region="us-east-1",
-        awslogs_group=group,
-        **options,
-    )
-    return Running(settings)
+@pytest.fixture
+def aws(start):
+    begin = partial(start, "awslogs", {"every_s": 0.01}, awslogs_region="us-east-1")
+    return lambda url, group, **more: begin(awslogs_endpoint=url, awslogs_group=group, **more)
 
 
 def texts(client, group, stream=FACTS.id):
@@ -50,39 +47,30 @@ def texts(client, group, stream=FACTS.id):
     return [event["message"] for event in found["events"]]
 
 
-def test_group_and_stream_are_made_and_lines_arrive(client, endpoint):
-    running = start(endpoint, "made", awslogs_create_group="true")
-    running.log.write("stdout", b"one\n\n")
-    running.log.write("stderr", b'"tw\xc3\xb6"\n' + b"x" * 100_000)
-    running.log.close()
-    running.until(lambda: running.changes)
+def test_group_and_stream_are_made_and_lines_arrive(aws, client, endpoint):
+    running = aws(endpoint, "made", awslogs_create_group="true")
+    running.write(b"one\n\n")
+    running.finish(b'"tw\xc3\xb6"\n' + b"x" * 100_000)
     assert not running.reports
     assert texts(client, "made") == ["one", '"twö"', "x" * 100_000]
 
 
-def test_a_stream_that_is_there_is_used_and_one_that_vanished_made_again(client, endpoint):
+def test_a_stream_that_is_there_is_used_and_one_that_vanished_made_again(aws, client, endpoint):
     client.create_log_group(logGroupName="mine")
     client.create_log_stream(logGroupName="mine", logStreamName="s-box")
-    running = start(endpoint, "mine", tag="s-{{.Name}}")
-    running.log.write("stdout", b"one\n")
-    running.log._due = True
-    running.log._send()
+    running = aws(endpoint, "mine", tag="s-{{.Name}}")
+    running.write(b"one\n")
     running.until(lambda: texts(client, "mine", "s-box") == ["one"])
     client.delete_log_stream(logGroupName="mine", logStreamName="s-box")
-    running.log.write("stdout", b"two\n")
-    running.log.close()
-    running.until(lambda: running.changes)
+    running.finish(b"two\n")
     assert texts(client, "mine", "s-box") == ["two"]
 
 
-def test_a_missing_group_is_reported(endpoint):
-    running = start(endpoint, "nosuch")
-    running.log.write("stdout", b"one\n")
-    running.log._due = True
-    running.log._send()
+def test_a_missing_group_is_reported(aws, endpoint):
+    running = aws(endpoint, "nosuch")
+    running.write(b"one\n")
     running.until(lambda: running.reports)
     assert "The specified log group does not exist" in str(running.reports[0])
-    running.log._end()
 
 
 @pytest.mark.parametrize(
@@ -92,38 +80,39 @@ def test_a_missing_group_is_reported(endpoint):
         {"awslogs_multiline_pattern": r"^\[\w{3} "},
     ],
 )
-def test_lines_up_to_the_next_date_are_one_event(client, endpoint, options):
+def test_lines_up_to_the_next_date_are_one_event(aws, client, endpoint, options):
     group = "-".join(options)
     client.create_log_group(logGroupName=group)
-    running = start(endpoint, group, **options)
+    running = aws(endpoint, group, **options)
     first = "[May 01, 2017 19:00:01] Error\n  at a\n  at b\n"
     second = "[May 01, 2017 19:00:04] Fine\n"
-    running.log.write("stdout", (first + second).encode())
-    running.log.close()
-    running.until(lambda: running.changes)
+    running.finish((first + second).encode())
     assert texts(client, group) == [first, second]
 
 
-def test_batches_stay_within_what_the_service_takes():
-    encoder = AwsLogs(settings_of("awslogs", awslogs_region="r", awslogs_group="g"))
-    encoder.judge(200, b"")
-    small = encoder.encode("stdout", b"x\n") * 10_001
-    assert encoder.request(small)[0] == 10_000
-    large = encoder.encode("stdout", b"x" * 200_000 + b"\n") * 10
-    assert encoder.request(large)[0] == 5
+@pytest.mark.parametrize(("most", "batches"), [("20000", [10_000, 1]), ("6000", [6000, 4001])])
+def test_batches_stay_within_what_the_service_takes(aws, most, batches):
+    with HttpReceiver() as receiver:
+        url = f"http://127.0.0.1:{receiver.port}"
+        aws(url, "g", awslogs_max_buffered_events=most).finish(b"x\n" * 10_001)
+    assert [len(json.loads(body)["logEvents"]) for _, _, body in receiver.requests[1:]] == batches
 
 
-def test_requests_are_signed_as_aws_does():
+def test_requests_stay_below_a_mebibyte(aws):
+    with HttpReceiver() as receiver:
+        aws(f"http://127.0.0.1:{receiver.port}", "g").finish((b"\xff" * 80_000 + b"\n") * 6)
+    assert [len(json.loads(body)["logEvents"]) for _, _, body in receiver.requests[1:]] == [4, 2]
+
+
+def test_requests_are_signed_as_aws_does(aws):
     """With botocore's signature of the same request."""
     from botocore.auth import SigV4Auth
     from botocore.awsrequest import AWSRequest
     from botocore.credentials import Credentials
 
     with HttpReceiver() as receiver:
-        running = start(f"http://127.0.0.1:{receiver.port}", "group")
-        running.log.write("stdout", b"one\n")
-        running.log.close()
-        running.until(lambda: running.changes)
+        running = aws(f"http://127.0.0.1:{receiver.port}", "group")
+        running.finish(b"one\n")
     for _, headers, body in receiver.requests:
         signed = {k: v for k, v in headers.items() if k.lower().startswith(("x-", "content-type"))}
         url = f"http://{headers['Host']}/"

@@ -1,45 +1,23 @@
 import gzip
 import json
 import random
-import socket
 import zlib
 
 import pytest
 
-from unit.runtime.monitor.receivers import Running, StreamReceiver, settings_of
-
-
-@pytest.fixture
-def receiver():
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as one:
-        one.bind(("127.0.0.1", 0))
-        one.setblocking(False)
-        yield one
+from unit.logs.receivers import StreamReceiver, receive
 
 
 def address_of(receiver):
     return f"udp://127.0.0.1:{receiver.getsockname()[1]}"
 
 
-def take(running, receiver):
-    found = []
-
-    def there():
-        try:
-            found.append(receiver.recv(1 << 16))
-        except BlockingIOError:
-            return False
-        return True
-
-    running.until(there)
-    return found[0]
-
-
 @pytest.mark.parametrize(
     ("kind", "unpack"), [("gzip", gzip.decompress), ("zlib", zlib.decompress), ("none", bytes)]
 )
-def test_a_datagram_has_dockers_fields(receiver, kind, unpack):
-    settings = settings_of(
+def test_a_datagram_has_dockers_fields(start, datagrams, kind, unpack):
+    receiver = datagrams()
+    running = start(
         "gelf",
         gelf_address=address_of(receiver),
         gelf_compression_type=kind,
@@ -47,9 +25,8 @@ def test_a_datagram_has_dockers_fields(receiver, kind, unpack):
         env="STAGE",
         tag="{{.Name}}",
     )
-    running = Running(settings)
-    running.log.write("stderr", b'\nsaid "h\xc3\xa9"\n')
-    message = json.loads(unpack(take(running, receiver)))
+    running.write(b'\nsaid "h\xc3\xa9"\n', "stderr")
+    message = json.loads(unpack(receiver.recv(1 << 16)))
     assert message.pop("timestamp") > 1_700_000_000
     assert message == {
         "version": "1.1",
@@ -66,15 +43,15 @@ def test_a_datagram_has_dockers_fields(receiver, kind, unpack):
         "_app": "web",
         "_STAGE": "test",
     }
-    running.log.close()
 
 
-def test_a_message_larger_than_a_datagram_is_sent_in_chunks(receiver):
-    running = Running(settings_of("gelf", gelf_address=address_of(receiver)))
+def test_a_message_larger_than_a_datagram_is_sent_in_chunks(start, datagrams):
+    receiver = datagrams()
+    running = start("gelf", gelf_address=address_of(receiver))
     text = random.Random(1).randbytes(4000).hex()
-    running.log.write("stdout", text.encode() + b"\n")
-    first = take(running, receiver)
-    chunks = [first, *(take(running, receiver) for _ in range(first[11] - 1))]
+    running.write(text.encode() + b"\n")
+    first = receiver.recv(1 << 16)
+    chunks = [first, *receive(receiver, first[11] - 1)]
     assert len(chunks) > 2
     assert {chunk[:10] for chunk in chunks} == {first[:10]}
     assert first[:2] == b"\x1e\x0f"
@@ -82,15 +59,12 @@ def test_a_message_larger_than_a_datagram_is_sent_in_chunks(receiver):
     assert max(map(len, chunks)) <= 1420
     message = json.loads(gzip.decompress(b"".join(chunk[12:] for chunk in chunks)))
     assert message["short_message"] == text
-    running.log.close()
 
 
-def test_over_tcp_a_zero_ends_a_message():
-    receiver = StreamReceiver()
-    running = Running(settings_of("gelf", gelf_address=f"tcp://127.0.0.1:{receiver.address[1]}"))
-    running.log.write("stdout", b"one\ntwo\n")
-    running.until(lambda: receiver.data.count(b"\0") == 2)
+def test_over_tcp_a_zero_ends_a_message(start):
+    with StreamReceiver() as receiver:
+        running = start("gelf", gelf_address=f"tcp://127.0.0.1:{receiver.address[1]}")
+        running.write(b"one\ntwo\n")
+        running.until(lambda: receiver.data.count(b"\0") == 2)
     texts = [json.loads(one)["short_message"] for one in receiver.data.split(b"\0")[:2]]
     assert texts == ["one", "two"]
-    running.log.close()
-    receiver.close()

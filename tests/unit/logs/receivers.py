@@ -1,5 +1,7 @@
-"""A monitor's log in a loop that runs in steps, and receivers for it."""
+"""A monitor's queue with its sender, and receivers for them."""
 
+import asyncio
+import os
 import socket
 import subprocess
 import threading
@@ -9,40 +11,78 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from sampan.logs import drivers
 from sampan.logs.remotes import REMOTES
+from sampan.logs.sender import LogSender
 from sampan.logs.tags import Facts
-from sampan.runtime.monitor.logs import open_log
-from sampan.runtime.monitor.loop import Children, Loop
-
-LIMIT = 1 << 20
-OPENED = []  # by the present test
+from sampan.runtime.monitor.logqueue import QueueWriter
+from sampan.runtime.monitor.loop import Loop
 
 
-class Running:
-    """A loop that runs in steps, and the log in it."""
+class Pipeline:
+    """A queue's writer, whose loop runs in `until`, and a sender in a thread.
 
-    def __init__(self, settings, **buffering):
-        settings = {"buffer_bytes": LIMIT, "drops": False} | settings | buffering
-        self.loop = Loop()
+    `--log-opt a-b=c` is given as a_b="c"; `overrides` replace settings.
+    """
+
+    def __init__(self, root, driver, overrides=(), **options):
+        given = {name.replace("_", "-"): text for name, text in options.items()}
+        drivers.check(driver, given)
+        self.folder = root / "box"
+        self.settings = {"driver": driver, "queue": str(self.folder), "buffer_bytes": 64 << 20}
+        self.settings |= {
+            "drops": False,
+            **REMOTES[driver].settings(given, FACTS),
+            **dict(overrides),
+        }
+        root.mkdir()
+        os.mkfifo(root / "wake")
         self.reports = []
-        self.loop.report = self.reports.append
-        self.changes = 0
-        self.log = open_log(settings, self.loop, Children(self.loop), self.changed)
-        OPENED.append(self)
+        self.loop = Loop()
+        self.loop.report = lambda error: self.reports.append(str(error))
+        self.begin_run()
+        self.start_sender()
 
-    def changed(self):
-        self.changes += 1
+    def begin_run(self):
+        self.log = QueueWriter(self.loop, self.settings, None, lambda: None)
 
-    def until(self, condition, seconds=10):
-        deadline = time.monotonic() + seconds
+    def end_run(self):
+        self.log.close()
+        self.log = None
+
+    def start_sender(self):
+        self._goes_on = True
+        work = LogSender(self.folder.parent, self.reports.append).run(lambda: self._goes_on)
+        self._thread = threading.Thread(target=asyncio.run, args=(work,))
+        self._thread.start()
+
+    def stop_sender(self):
+        self._goes_on = False
+        self._thread.join()
+
+    def write(self, data, stream="stdout"):
+        self.log.write(stream, data)
+
+    def finish(self, data=b""):
+        """Write the container's last output, and wait until its queue is gone."""
+        self.write(data)
+        self.end_run()
+        self.until(lambda: not self.folder.exists())
+
+    def until(self, condition):
+        deadline = time.monotonic() + 25
         while not condition():
-            assert time.monotonic() < deadline
+            assert time.monotonic() < deadline, self.reports
             self.loop.later(0.01, lambda: setattr(self.loop, "running", False))
             self.loop.running = True
             self.loop.run()
 
-    def run(self, seconds):
-        end = time.monotonic() + seconds
-        self.until(lambda: time.monotonic() >= end)
+    def close(self):
+        if self.log:
+            self.end_run()
+        self.stop_sender()
+
+
+def receive(receiver, count):
+    return [receiver.recv(1 << 20) for _ in range(count)]
 
 
 class StreamReceiver:
@@ -77,7 +117,10 @@ class StreamReceiver:
         except OSError:
             return
 
-    def close(self):
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_error):
         self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
         if self._client and self._client.fileno() >= 0:
@@ -111,13 +154,6 @@ FACTS = Facts(
     hostname="machine",
     created="2026-01-02T03:04:05Z",
 )
-
-
-def settings_of(driver, **options):
-    """What the daemon tells a monitor of `--log-opt a-b=c`, given as a_b="c"."""
-    given = {name.replace("_", "-"): text for name, text in options.items()}
-    drivers.check(driver, given)
-    return {"driver": driver, **REMOTES[driver].settings(given, FACTS)}
 
 
 class HttpReceiver:

@@ -1,0 +1,190 @@
+"""Connections of the log sender to receivers: sockets and HTTP servers.
+
+Each remote driver derives from one of the two classes and adds its format. `settings` are those
+that the driver's `make_settings` returned: `network`, with `paths` or `host` and `port`, or `url`;
+`tls` has `ca`, `cert`, `key` (paths), `verify` and `name`, all optional.
+"""
+
+import asyncio
+import errno
+import socket
+import ssl
+import time
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from sampan.lib.tls import client_context
+from sampan.logs.queue import QueuedLine
+
+if TYPE_CHECKING:
+    import aiohttp
+
+SEVERITIES = {"stdout": 6, "stderr": 3}  # syslog's "info" and "error"
+CONNECT_S = 10.0
+WRITE_S = 60.0
+ANSWER_S = 30.0  # as Docker's Splunk driver waits
+ANSWER_BYTES = 1 << 16
+
+
+class Destination:
+    """The receiver of one container's lines. `report` writes into the daemon's log."""
+
+    pauses_s = (0.1, 5.0)  # the first and the longest pause after a failure
+
+    def __init__(self, settings: dict[str, Any], report: Callable[[str], None]) -> None:
+        self.settings = settings
+        self.report = report
+        self.every_s: float = settings.get("every_s", 0)  # how long lines wait for a fuller batch
+        if "retry_s" in settings:
+            self.pauses_s = (max(settings["retry_s"], 0.01), self.pauses_s[1])
+
+    def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
+        """Send lines from the first on; yield a line when it and all before it were taken."""
+        raise NotImplementedError
+
+    async def close(self) -> None:
+        """End the connection; the next `send` makes another."""
+        raise NotImplementedError
+
+    def make_tls_context(self) -> ssl.SSLContext:
+        tls = self.settings.get("tls", {})
+        context = client_context(tls.get("ca"))
+        if not tls.get("verify", True):
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
+        if tls.get("cert"):
+            context.load_cert_chain(tls["cert"], tls["key"] or None)
+        return context
+
+
+class SocketDestination(Destination):
+    """A receiver of single messages. A message counts as taken once the kernel has it."""
+
+    _datagrams: socket.socket | None = None
+    _stream: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+    _connected_at = 0.0
+
+    def encode(self, line: QueuedLine) -> Sequence[bytes]:
+        """Return the messages that stand for a line."""
+        raise NotImplementedError
+
+    def send_large(self, sock: socket.socket, message: bytes) -> None:
+        """Handle a message that fits into no datagram: drop it, unless a driver knows better."""
+
+    async def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
+        await self.connect()
+        for line in lines:
+            for message in self.encode(line):
+                await self.write(message)
+            yield line
+
+    async def connect(self) -> None:
+        """Make a connection, unless one is open and younger than the setting `renew_s`."""
+        is_old = 0 < self.settings.get("renew_s", 0) < time.monotonic() - self._connected_at
+        if self._stream and (is_old or self._stream[0].at_eof() or self._stream[1].is_closing()):
+            await self.close()
+        if self._stream or self._datagrams:
+            return
+        async with asyncio.timeout(CONNECT_S):
+            if self.settings["network"].startswith("tcp"):
+                tls = self.make_tls_context() if self.settings["network"] == "tcp+tls" else None
+                address = self.settings["host"], self.settings["port"]
+                self._stream = await asyncio.open_connection(*address, ssl=tls)
+            elif (sock := await self._open_socket()).type == socket.SOCK_DGRAM:
+                self._datagrams = sock
+            else:
+                self._stream = await asyncio.open_connection(sock=sock)
+        if self._stream:
+            self._stream[1].transport.set_write_buffer_limits(1, 0)
+        self._connected_at = time.monotonic()
+
+    async def _open_socket(self) -> socket.socket:
+        """Connect over UDP, or to the first of `paths` that listens, whatever its socket's type."""
+        candidates: list[tuple[int, int, Any]]
+        if self.settings["network"] == "udp":
+            found = await asyncio.get_running_loop().getaddrinfo(
+                self.settings["host"], self.settings["port"], type=socket.SOCK_DGRAM
+            )
+            # IPv4 first: nothing would tell us that nobody listens at ::1
+            candidates = [(one[0], one[1], one[4]) for one in sorted(found, key=lambda one: one[0])]
+        else:
+            kinds = (socket.SOCK_DGRAM, socket.SOCK_STREAM)
+            candidates = [(socket.AF_UNIX, k, p) for p in self.settings["paths"] for k in kinds]
+        failure = errno.ENOENT
+        for family, kind, address in candidates:
+            with socket.socket(family, kind | socket.SOCK_NONBLOCK) as sock:
+                if not (failure := sock.connect_ex(address)):
+                    return sock.dup()
+        raise OSError(f"can't connect to {candidates[0][2]}: {errno.errorcode[failure]}")
+
+    async def write(self, message: bytes) -> None:
+        if self._stream:
+            writer = self._stream[1]
+            writer.write(message)
+            if writer.transport.get_write_buffer_size() or writer.is_closing():
+                async with asyncio.timeout(self.settings.get("patience_s") or WRITE_S):
+                    await writer.drain()
+            return
+        assert self._datagrams is not None
+        try:
+            async with asyncio.timeout(WRITE_S):
+                await asyncio.get_running_loop().sock_sendall(self._datagrams, message)
+        except OSError as error:
+            is_udp = self.settings["network"] == "udp"
+            if error.errno == errno.EMSGSIZE or (error.errno == errno.ENOBUFS and not is_udp):
+                self.send_large(self._datagrams, message)
+            else:
+                raise
+
+    async def read_until(self, mark: bytes) -> None:
+        """Wait until the receiver has sent `mark`."""
+        assert self._stream is not None
+        async with asyncio.timeout(self.settings.get("patience_s") or WRITE_S):
+            await self._stream[0].readuntil(mark)
+
+    async def close(self) -> None:
+        stream, datagrams = self._stream, self._datagrams
+        self._stream = self._datagrams = None
+        if datagrams:
+            datagrams.close()
+        if stream:
+            stream[1].close()
+            try:
+                with suppress(OSError):
+                    async with asyncio.timeout(CONNECT_S):
+                        await stream[1].wait_closed()
+            finally:
+                stream[1].transport.abort()
+
+
+class HttpDestination(Destination):
+    """A receiver of requests with many lines each."""
+
+    pauses_s = (1.0, 30.0)
+    _session: "aiohttp.ClientSession | None" = None
+
+    async def post(self, headers: dict[str, str], body: bytes) -> tuple[int, str]:
+        """Return the answer's status, and a description with the beginning of its body."""
+        import aiohttp  # large, and most drivers do without
+
+        url, name = self.settings["url"], None
+        is_secure = url.startswith("https:")
+        if is_secure:
+            name = self.settings.get("tls", {}).get("name") or None
+        if self._session is None:
+            connector = aiohttp.TCPConnector(ssl=self.make_tls_context() if is_secure else True)
+            timeout = aiohttp.ClientTimeout(ANSWER_S)
+            self._session = aiohttp.ClientSession(connector=connector, timeout=timeout)
+        async with self._session.post(
+            url, data=body, headers=headers, server_hostname=name, allow_redirects=False
+        ) as answer:
+            said = b""
+            while len(said) < ANSWER_BYTES and (part := await answer.content.read(ANSWER_BYTES)):
+                said += part
+        return answer.status, f"status {answer.status}: {said[:500].decode(errors='replace')}"
+
+    async def close(self) -> None:
+        session, self._session = self._session, None
+        if session is not None:
+            await session.close()

@@ -1,0 +1,66 @@
+"""The `journald` driver: a container's lines as entries of the systemd journal.
+
+An entry is one datagram in the journal's native protocol: fields `NAME=value\\n`, or
+`NAME\\n<length, 64 bit LE><value>\\n` for a value with newlines. The fields are dockerd's. An entry
+that is too large for a datagram is written to a sealed memfd, whose descriptor is sent instead.
+"""
+
+import fcntl
+import os
+import re
+import socket
+from collections.abc import Mapping
+from typing import Any
+
+from sampan.logs import tags
+from sampan.logs.destinations import SEVERITIES, SocketDestination
+from sampan.logs.queue import QueuedLine
+
+JOURNAL_SOCKET = "/run/systemd/journal/socket"
+_ALL_SEALS = 0xF  # <linux/fcntl.h>
+
+
+def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
+    tag = tags.render_tag(options, facts)
+    own = {
+        "CONTAINER_ID": facts.id[:12],
+        "CONTAINER_ID_FULL": facts.id,
+        "CONTAINER_NAME": facts.name,
+        "CONTAINER_TAG": tag,
+        "IMAGE_NAME": facts.image_name,
+        "SYSLOG_IDENTIFIER": tag,
+    }
+    extra = {_field_name(name): text for name, text in tags.chosen(options, facts).items()}
+    fields = own | {name: text for name, text in extra.items() if name}
+    return {"network": "unixgram", "paths": [JOURNAL_SOCKET], "fields": fields}
+
+
+def _field_name(name: str) -> str:
+    """Spell a name as the journal wants it: capital letters, digits and inner underscores."""
+    return re.sub(r"[^A-Z0-9]", "_", name.upper()).lstrip("_")
+
+
+def _pack_field(name: str, value: bytes) -> bytes:
+    if b"\n" in value:
+        return b"%b\n%b%b\n" % (name.encode(), len(value).to_bytes(8, "little"), value)
+    return b"%b=%b\n" % (name.encode(), value)
+
+
+class JournaldDestination(SocketDestination):
+    def encode(self, line: QueuedLine) -> list[bytes]:
+        fields = self.settings["fields"] | {"PRIORITY": str(SEVERITIES[line.stream])}
+        if line.partial_id:
+            fields["CONTAINER_PARTIAL_ID"] = line.partial_id
+            fields["CONTAINER_PARTIAL_ORDINAL"] = str(line.ordinal)
+            fields["CONTAINER_PARTIAL_LAST"] = str(line.is_last).lower()
+        if not line.is_last:
+            fields["CONTAINER_PARTIAL_MESSAGE"] = "true"
+        packed = b"".join(_pack_field(name, text.encode()) for name, text in fields.items())
+        return [packed + _pack_field("MESSAGE", line.data)]
+
+    def send_large(self, sock: socket.socket, message: bytes) -> None:
+        with os.fdopen(os.memfd_create("journal-entry", os.MFD_ALLOW_SEALING), "wb") as file:
+            file.write(message)
+            file.flush()
+            fcntl.fcntl(file, fcntl.F_ADD_SEALS, _ALL_SEALS)
+            socket.send_fds(sock, [b""], [file.fileno()])

@@ -1,0 +1,129 @@
+"""Read the lines that wait on disk for a remote log driver.
+
+    <root>/wake           a FIFO: a monitor writes its queue's name after each change
+    <root>/<container>/   one queue, locked (flock) by the monitor while the container runs
+        1, 2, 3 ...       segments: the driver's settings in one line of JSON, then lines of
+                          `<stream> <time_ns> <name of a long line> <piece's number> <last> <text>`
+        position          `<segment> <offset>` of the first line that wasn't delivered
+
+The writer is runtime/monitor/logqueue.py. It appends to the newest segment only, and a new run of
+the container begins a new segment. A queue outlives its container until it is delivered.
+"""
+
+import fcntl
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+BATCH_BYTES = 1 << 19  # twice the longest line of any driver
+
+
+class QueuedLine(NamedTuple):
+    """A line without its newline, or one piece of a long line."""
+
+    stream: str
+    time_ns: int
+    partial_id: str  # shared by the pieces of a long line; empty for a whole line
+    ordinal: int
+    is_last: bool
+    data: bytes
+    end: tuple[int, int] = (0, 0)  # the segment, and the offset behind the line
+
+    @property
+    def text(self) -> str:
+        return self.data.decode(errors="replace")
+
+
+class LogQueue:
+    """The sender's side of one queue. Set `position` to a delivered line's end, then `commit`."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self.position = (0, 0)
+        with suppress(OSError, ValueError):
+            number, offset = (folder / "position").read_bytes().split()
+            self.position = (int(number), int(offset))
+
+    def read(self) -> tuple[bytes, list[QueuedLine]]:
+        """Return the settings and the next lines that share them, without moving `position`."""
+        settings, room = b"", BATCH_BYTES
+        lines: list[QueuedLine] = []
+        for number in self._list_segments():
+            if number < self.position[0]:
+                continue
+            with (self._folder / str(number)).open("rb") as segment:
+                header = segment.readline()
+                if lines and header != settings:
+                    break
+                settings = header
+                if number == self.position[0]:
+                    segment.seek(self.position[1])
+                offset = segment.tell()
+                data = segment.read(room) if header.endswith(b"\n") else b""
+            found = list(_parse_lines(data, number, offset))
+            lines += found
+            if len(data) == room and lines:
+                break
+            room -= len(data) if found else 0  # a power cut may leave any amount of zeros
+        return settings, lines
+
+    def commit(self) -> None:
+        """Store `position`, and remove the segments before it."""
+        for number in self._list_segments():
+            if number < self.position[0]:
+                (self._folder / str(number)).unlink()
+        with suppress(OSError):  # a full disk: the next sender repeats some lines
+            fd = os.open(self._folder / "position", os.O_WRONLY | os.O_CREAT, 0o600)
+            try:
+                os.write(fd, b"%20d %20d" % self.position)
+            finally:
+                os.close(fd)
+
+    def count_unread_bytes(self) -> int:
+        first, offset = self.position
+        numbers = [number for number in self._list_segments() if number >= first]
+        return sum((self._folder / str(number)).stat().st_size for number in numbers) - offset
+
+    def has_writer(self) -> bool:
+        with self._try_lock() as is_locked:
+            return not is_locked
+
+    def remove(self, *, force: bool = False) -> bool:
+        """Remove the queue unless it has a writer or, without `force`, lines. Return whether."""
+        with self._try_lock() as is_locked:
+            if not is_locked or (not force and self.read()[1]):
+                return False
+            (self._folder / "position").unlink(missing_ok=True)  # must not outlive the segments
+            shutil.rmtree(self._folder)
+            return True
+
+    @contextmanager
+    def _try_lock(self) -> Iterator[bool]:
+        lock = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY)
+        is_locked = False
+        try:
+            with suppress(BlockingIOError):
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                is_locked = True
+            yield is_locked
+        finally:
+            os.close(lock)
+
+    def _list_segments(self) -> list[int]:
+        return sorted(int(path.name) for path in self._folder.iterdir() if path.name.isdecimal())
+
+
+def _parse_lines(data: bytes, number: int, offset: int) -> Iterator[QueuedLine]:
+    """Yield the whole lines in `data`, which begins at `offset`; skip damaged lines."""
+    for row in data.split(b"\n")[:-1]:
+        offset += len(row) + 1
+        try:
+            stream, time_ns, name, ordinal, last, text = row.split(b" ", 5)
+            facts = stream.decode(), int(time_ns), name.decode(), int(ordinal), last == b"1"
+        except ValueError:
+            continue
+        if stream in {b"stdout", b"stderr"}:
+            yield QueuedLine(*facts, text, (number, offset))

@@ -1,0 +1,251 @@
+"""The log sender: one process that delivers the queues (queue.py) of all remote log drivers.
+
+    python -m sampan.logs.sender ROOT [CGROUP.PROCS ...]
+
+Each queue has a task and a connection of its own, so a receiver that is away delays only its own
+containers. A line leaves the queue when the receiver has taken it; after a crash of the sender the
+last batch may arrive twice. The queue of an ended container is given up after `KEEP_S`, or when the
+disk is nearly full.
+
+Standard input is a socket to the daemon, which logs what is reported there. The sender outlives
+the daemon while a container runs or a receiver takes lines. `<root>/sender` names the newest
+sender: its predecessor sees that, ends, and so releases the lock on the root.
+"""
+
+import asyncio
+import fcntl
+import json
+import os
+import shutil
+import socket
+import sys
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import aclosing, suppress
+from pathlib import Path
+
+from sampan.logs.destinations import Destination
+from sampan.logs.queue import BATCH_BYTES, LogQueue, QueuedLine
+from sampan.logs.remotes import REMOTES
+
+KEEP_S = 24 * 3600
+LEAST_FREE_BYTES = 1 << 30
+TICK_S = 0.2
+POLL_S = 5.0  # for a monitor that was killed, and wakes nobody
+HANDOVER_S = 2.0  # for batches that are on their way when the sender ends
+_LOOKUP_THREADS = 1024  # so that names which aren't answered delay no other queue
+
+
+class QueueDelivery:
+    """Deliver one queue, with pauses that double while its receiver fails."""
+
+    def __init__(self, folder: Path, report: Callable[[str], None]) -> None:
+        self.changed = asyncio.Event()
+        self.is_failing = False
+        self.is_sending = False
+        self.is_stopped = False
+        self.queue = LogQueue(folder)
+        self._folder = folder
+        self._report = report
+        self._last_report = ""
+        self._settings = b""
+        self._driver = "log"
+        self._destination: Destination | None = None
+        self._pause_s = 0.0
+
+    async def run(self) -> None:
+        """Return when the queue was removed."""
+        try:
+            while not self.is_stopped:
+                self.changed.clear()
+                settings, lines = self.queue.read()
+                if lines:
+                    if not await self._deliver(settings, lines) and self._give_up(lines[-1]):
+                        return
+                elif self.queue.remove():
+                    return
+                else:
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(POLL_S):
+                            await self.changed.wait()
+        finally:
+            if self._destination is not None:
+                await self._destination.close()
+
+    async def _deliver(self, settings: bytes, lines: list[QueuedLine]) -> bool:
+        """Send a batch and commit the lines that were taken. Pause and return False on failure."""
+        try:
+            destination = await self._choose_destination(settings)
+            if destination.every_s and not self.is_failing:
+                await self._await_batch(destination.every_s)
+                lines = self.queue.read()[1]
+            await self._send(destination, lines)
+        except Exception as error:  # noqa: BLE001 - reported; no receiver may end the others' work
+            self.is_failing = True
+            self._report_once(str(error) or "no answer")
+            first_s, last_s = (1.0, 30.0)
+            if self._destination is not None:
+                await self._destination.close()
+                first_s, last_s = self._destination.pauses_s
+            self._pause_s = max(first_s, min(self._pause_s * 2, last_s))
+            await asyncio.sleep(self._pause_s)
+            return False
+        self.is_failing, self._pause_s = False, 0.0
+        return True
+
+    async def _choose_destination(self, settings: bytes) -> Destination:
+        if self._destination is None or settings != self._settings:
+            if self._destination is not None:
+                await self._destination.close()
+            found = json.loads(settings)
+            self._driver = found["driver"]
+            self._destination = REMOTES[self._driver].destination(found, self._report_once)
+            self._settings = settings
+        return self._destination
+
+    async def _await_batch(self, limit_s: float) -> None:
+        """Wait until a request is worth making, the container has ended, or `limit_s` is over."""
+        deadline = time.monotonic() + limit_s
+        enough = min(BATCH_BYTES, json.loads(self._settings)["buffer_bytes"]) // 2
+        while self.queue.count_unread_bytes() < enough and self.queue.has_writer():
+            if time.monotonic() > deadline:
+                return
+            await asyncio.sleep(TICK_S)
+
+    async def _send(self, destination: Destination, lines: list[QueuedLine]) -> None:
+        self.is_sending = True
+        count, committed = 0, time.monotonic()
+        try:
+            async with aclosing(destination.send(lines)) as taken:
+                async for line in taken:
+                    self.queue.position = line.end
+                    if time.monotonic() - committed > TICK_S:  # a waiting monitor sees progress
+                        self.queue.commit()
+                        committed = time.monotonic()
+                    if (count := count + 1) % 100 == 0:
+                        await asyncio.sleep(0)
+        finally:
+            self.is_sending = False
+            self.queue.commit()
+
+    def _give_up(self, line: QueuedLine) -> bool:
+        """Remove an ended container's queue if it's too old or the disk too full; say whether."""
+        is_old = time.time() - line.time_ns / 1e9 > KEEP_S
+        is_due = is_old or shutil.disk_usage(self._folder).free < LEAST_FREE_BYTES
+        if is_due and self.queue.remove(force=True):
+            self._report_once("the container has ended, its last lines weren't taken")
+            return True
+        return False
+
+    def _report_once(self, text: str) -> None:
+        if text != self._last_report:
+            self._last_report = text
+            self._report(f"{self._folder.name} {self._driver}: {text}")
+
+
+class LogSender:
+    """Run a `QueueDelivery` for each queue below `root`."""
+
+    def __init__(self, root: Path, report: Callable[[str], None]) -> None:
+        self._root = root
+        self._report = report
+        self._running: dict[str, tuple[QueueDelivery, asyncio.Task[None]]] = {}
+
+    @property
+    def is_needed(self) -> bool:
+        """True while a container writes to a queue, or a receiver takes lines."""
+        try:
+            return any(not d.is_failing or d.queue.has_writer() for d, _ in self._running.values())
+        except FileNotFoundError:  # a queue has just been removed
+            return True
+
+    async def run(self, goes_on: Callable[[], bool]) -> None:
+        """Deliver for as long as `goes_on` says so; it is asked every `TICK_S`."""
+        loop = asyncio.get_running_loop()
+        wake = os.open(self._root / "wake", os.O_RDWR | os.O_NONBLOCK)
+        loop.add_reader(wake, lambda: self._wake(set(os.read(wake, 1 << 16).decode().split())))
+        try:
+            while True:
+                with suppress(FileNotFoundError):
+                    self._wake({path.name for path in self._root.iterdir()} - self._running.keys())
+                await asyncio.sleep(TICK_S)
+                if not goes_on():
+                    return
+        finally:
+            loop.remove_reader(wake)
+            os.close(wake)
+            await self._stop()
+
+    def _wake(self, names: set[str]) -> None:
+        for name in names:
+            if name in self._running:
+                self._running[name][0].changed.set()
+            elif (self._root / name).is_dir():
+                delivery = QueueDelivery(self._root / name, self._report)
+                self._running[name] = delivery, asyncio.create_task(self._deliver(name, delivery))
+
+    async def _deliver(self, name: str, delivery: QueueDelivery) -> None:
+        try:
+            await delivery.run()
+        except OSError as error:
+            delivery.is_failing = True
+            self._report(f"{name} the queue can't be read: {error}")
+            await asyncio.sleep(POLL_S)
+        finally:
+            del self._running[name]
+
+    async def _stop(self) -> None:
+        tasks = [task for _, task in self._running.values()]
+        for delivery, task in self._running.values():
+            delivery.is_stopped = True
+            if not delivery.is_sending:
+                task.cancel()
+        if tasks:
+            await asyncio.wait(tasks, timeout=HANDOVER_S)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def _serve(root: Path, daemon: socket.socket) -> None:
+    def report(text: str) -> None:
+        with suppress(OSError):
+            daemon.send(" ".join(text.split()).encode() + b"\n", socket.MSG_DONTWAIT)
+
+    def goes_on() -> bool:
+        try:
+            if (root / "sender").readlink().name != str(os.getpid()):
+                return False
+            daemon.recv(1, socket.MSG_DONTWAIT)  # the daemon says nothing: this is its end
+        except BlockingIOError:
+            return True
+        except ConnectionResetError:
+            pass
+        except FileNotFoundError:
+            return False
+        return sender.is_needed
+
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(_LOOKUP_THREADS))
+    sender = LogSender(root, report)
+    await sender.run(goes_on)
+    os._exit(0)  # without waiting for lookups of names
+
+
+def main(root: Path, groups: list[str]) -> None:
+    """Join the control groups, take over from the previous sender, and deliver."""
+    for group in groups:
+        with suppress(OSError):
+            Path(group).write_text("0")
+    with suppress(OSError):
+        Path("/proc/self/comm").write_text("sampan-logs")
+    claim = root / f"sender.{os.getpid()}"
+    claim.unlink(missing_ok=True)
+    claim.symlink_to(str(os.getpid()))
+    claim.rename(root / "sender")
+    fcntl.flock(os.open(root, os.O_RDONLY | os.O_DIRECTORY), fcntl.LOCK_EX)
+    asyncio.run(_serve(root, socket.socket(fileno=0)))
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), sys.argv[2:])

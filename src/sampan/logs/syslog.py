@@ -1,0 +1,104 @@
+"""The `syslog` driver: its options, and messages in the forms that dockerd writes.
+
+    ""            <30>Jan  2 15:04:05 tag[pid]: text
+    rfc3164       <30>Jan  2 15:04:05 host tag[pid]: text
+    rfc5424       <30>1 2026-01-02T15:04:05Z host tag pid tag - text
+    rfc5424micro  the same with microseconds
+
+stdout has severity 6 (info), stderr 3 (error). A message ends with a newline, which separates them
+on a stream; the rfc5424 forms over TLS are counted instead (RFC 5425). A line longer than 16 KiB
+becomes several messages.
+"""
+
+import os
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import Any
+from urllib.parse import urlsplit
+
+from sampan.errors import InvalidArgument
+from sampan.logs import tags
+from sampan.logs.destinations import SEVERITIES, SocketDestination
+from sampan.logs.queue import QueuedLine
+
+LOCAL_SYSLOG = ("/dev/log", "/var/run/syslog", "/var/run/log")  # what syslogs listen at
+OPTIONS = frozenset(
+    {"syslog-address", "syslog-facility", "syslog-format"}
+    | {"syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key", "syslog-tls-skip-verify"}
+)
+_PORT = 514
+_FORMATS = ("", "rfc3164", "rfc5424", "rfc5424micro")
+_NAMED = ("kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron")
+_FACILITIES = {name: number for number, name in enumerate((*_NAMED, "authpriv", "ftp"))} | {
+    f"local{number}": 16 + number for number in range(8)
+}
+
+
+def check(options: Mapping[str, str]) -> None:
+    """Raise InvalidArgument for options that can't be used."""
+    parse_address(options.get("syslog-address", ""))
+    parse_facility(options.get("syslog-facility", ""))
+    if options.get("syslog-format", "") not in _FORMATS:
+        raise InvalidArgument("Invalid syslog format")
+
+
+def parse_address(text: str) -> dict[str, Any]:
+    """Return the destination's settings for a `syslog-address`. Raises InvalidArgument."""
+    if not text:
+        return {"network": "unixgram", "paths": LOCAL_SYSLOG}
+    scheme, separator, rest = text.partition("://")
+    if not separator or scheme not in {"unix", "unixgram", "udp", "tcp", "tcp+tls"}:
+        raise InvalidArgument(f"unsupported syslog address: '{text}'")
+    if scheme.startswith("unix"):
+        if not rest.startswith("/"):
+            raise InvalidArgument(f"syslog-address must name an absolute path: '{text}'")
+        return {"network": scheme, "paths": (rest,)}
+    try:
+        parts = urlsplit(f"//{rest}")
+        host, port = parts.hostname or "", parts.port or _PORT
+    except ValueError as error:
+        raise InvalidArgument(f"invalid syslog-address '{text}': {error}") from error
+    if not host:
+        raise InvalidArgument(f"invalid syslog-address '{text}': no host")
+    return {"network": scheme, "host": host, "port": port}
+
+
+def parse_facility(text: str) -> int:
+    """Return the number of a facility, given by name or number; the default is `daemon`."""
+    if not text:
+        return _FACILITIES["daemon"]
+    if text in _FACILITIES:
+        return _FACILITIES[text]
+    if text.isdecimal() and int(text) <= 23:
+        return int(text)
+    raise InvalidArgument("invalid syslog facility")
+
+
+def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
+    return parse_address(options.get("syslog-address", "")) | {
+        "facility": parse_facility(options.get("syslog-facility", "")),
+        "format": options.get("syslog-format", ""),
+        "tag": tags.render_tag(options, facts),
+        "tls": {
+            "ca": options.get("syslog-tls-ca-cert", ""),
+            "cert": options.get("syslog-tls-cert", ""),
+            "key": options.get("syslog-tls-key", ""),
+            "verify": not options.get("syslog-tls-skip-verify"),  # to Docker even `false` is yes
+        },
+    }
+
+
+class SyslogDestination(SocketDestination):
+    def encode(self, line: QueuedLine) -> list[bytes]:
+        form, tag, pid = self.settings["format"], self.settings["tag"], self.settings["pid"]
+        priority = self.settings["facility"] << 3 | SEVERITIES[line.stream]
+        moment = datetime.fromtimestamp(line.time_ns / 1e9, UTC).astimezone()
+        host = os.uname().nodename
+        if form.startswith("rfc5424"):
+            stamp = moment.isoformat(timespec="seconds" if form == "rfc5424" else "microseconds")
+            head = f"<{priority}>1 {stamp.replace('+00:00', 'Z')} {host} {tag} {pid} {tag} - "
+        else:
+            head = f"<{priority}>{moment:%b %e %H:%M:%S} {f'{host} ' if form else ''}{tag}[{pid}]: "
+        message = head.encode() + line.data + b"\n"
+        is_counted = self.settings["network"] == "tcp+tls" and form.startswith("rfc5424")
+        return [b"%d %b" % (len(message), message) if is_counted else message]

@@ -1,0 +1,165 @@
+"""Write a container's lines into its queue, from which the log sender takes them.
+
+The queue's files are described in logs/queue.py. When the queue is full the container waits, as
+with Docker, but only while the sender makes progress: after `STALL_S` without any, new lines are
+dropped until there is room again. In non-blocking mode they are dropped at once.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import time
+
+from sampan.runtime.monitor import files, plainjson
+from sampan.runtime.monitor.faults import MonitorNotice
+from sampan.runtime.monitor.lines import LINE_BYTES, Cutter, PieceCounter
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from sampan.runtime.monitor.logfile import LogFile
+    from sampan.runtime.monitor.loop import Loop
+
+SEGMENT_BYTES = 1 << 20
+STALL_S = 5.0
+POLL_S = 0.05
+
+
+class QueueWriter:
+    """Write to the queue and to `cache`; call `on_room` when `holds_back` becomes False."""
+
+    def __init__(
+        self,
+        loop: Loop,
+        settings: dict[str, object],
+        cache: LogFile | None,
+        on_room: Callable[[], object],
+    ) -> None:
+        self.holds_back = False
+        self._loop = loop
+        self._cache = cache
+        self._on_room = on_room
+        self._folder = str(settings["queue"])
+        self._header = plainjson.encode(settings | {"pid": os.getpid()}).encode() + b"\n"
+        limit = int(str(settings["buffer_bytes"]))
+        self._segment_bytes = min(SEGMENT_BYTES, limit // 4 + 1)
+        self._most_segments = max(2, limit // self._segment_bytes)
+        self._never_waits = bool(settings["drops"])
+        self._is_dropping = False
+        longest = int(str(settings.get("line_bytes", LINE_BYTES)))
+        self._cutters = {"stdout": Cutter(longest), "stderr": Cutter(longest)}
+        self._pieces = PieceCounter()
+        self._lock = _lock_folder(self._folder)
+        self._wake = os.open(f"{self._folder}/../wake", os.O_RDWR | os.O_NONBLOCK)
+        self._number = max((int(n) for n in os.listdir(self._folder) if n.isdecimal()), default=0)
+        self._fd = -1
+        self._size = self._segment_bytes  # so that the first line begins a segment
+        self._timer = 0
+
+    def write(self, stream: str, data: bytes) -> None:
+        if self._cache is not None:
+            self._loop.guard(self._cache.write, stream, data)
+        self._append(stream, self._cutters[stream].feed(data))
+
+    def close(self) -> None:
+        """Queue the last lines of streams that ended without a newline, and unlock the queue."""
+        if self._cache is not None:
+            self._loop.guard(self._cache.close)
+        for stream, cutter in self._cutters.items():
+            self._loop.guard(self._append, stream, [cutter.rest + b"\n"] if cutter.rest else [])
+        self._loop.cancel(self._timer)
+        self._close_segment()
+        os.close(self._lock)
+        self._wake_sender()
+        os.close(self._wake)
+
+    def _append(self, stream: str, pieces: list[bytes]) -> None:
+        head = f"{stream} {time.time_ns()}".encode()
+        rows = []
+        for piece in pieces:
+            is_last = piece.endswith(b"\n")
+            name, ordinal = self._pieces.count(stream, last=is_last)
+            text = piece.removesuffix(b"\n")
+            rows.append(b"%b %b %d %d %b\n" % (head, name.encode(), ordinal, is_last, text))
+        if not rows or (self._size >= self._segment_bytes and not self._make_room()):
+            return
+        data = b"".join(rows)
+        try:
+            if self._fd < 0:
+                path = f"{self._folder}/{self._number + 1}"
+                self._fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+                self._number += 1
+                data = self._header + data
+            self._size += len(data)
+            while data:
+                data = data[os.write(self._fd, data) :]
+        except OSError as error:  # a full disk: no line may follow half a line
+            self._close_segment()
+            self._size = self._segment_bytes
+            self._loop.report(MonitorNotice(f"log lines are dropped: {error.strerror}"))
+        self._wake_sender()
+
+    def _make_room(self) -> bool:
+        """End the full segment, or hold the container back. Return False to drop the lines."""
+        if not self._is_full():
+            self._close_segment()
+            self._is_dropping = False
+        elif self._never_waits:
+            self._begin_dropping()
+        elif not self._is_dropping and not self.holds_back:
+            self.holds_back = True
+            self._poll(self._read_position(), time.monotonic())
+        return not self._is_dropping
+
+    def _is_full(self) -> bool:
+        return os.path.exists(f"{self._folder}/{self._number + 1 - self._most_segments}")
+
+    def _poll(self, position: bytes, since: float) -> None:
+        """Release the container once there is room, or the sender stays at `position` too long."""
+        if (present := self._read_position()) != position:
+            position, since = present, time.monotonic()
+        if self._is_full():
+            if time.monotonic() - since < STALL_S:
+                self._timer = self._loop.later(POLL_S, lambda: self._poll(position, since))
+                return
+            self._begin_dropping()
+        self.holds_back = False
+        self._on_room()
+
+    def _read_position(self) -> bytes:
+        try:
+            return files.read(f"{self._folder}/position")
+        except OSError:
+            return b""
+
+    def _begin_dropping(self) -> None:
+        if not self._is_dropping:
+            self._is_dropping = True
+            self._loop.report(MonitorNotice("the log's queue is full: lines are dropped"))
+
+    def _close_segment(self) -> None:
+        if self._fd >= 0:
+            os.close(self._fd)
+        self._fd, self._size = -1, 0
+
+    def _wake_sender(self) -> None:
+        try:
+            os.write(self._wake, os.path.basename(self._folder).encode() + b"\n")
+        except BlockingIOError:  # no sender reads; the next one looks at all queues
+            return
+
+
+def _lock_folder(folder: str) -> int:
+    """Create the folder and take its lock, again if the sender removes it in between."""
+    while True:
+        os.makedirs(folder, 0o700, exist_ok=True)
+        try:
+            lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+        except FileNotFoundError:
+            continue
+        fcntl.flock(lock, fcntl.LOCK_SH)
+        if os.path.exists(folder) and os.path.samestat(os.fstat(lock), os.stat(folder)):
+            return lock
+        os.close(lock)

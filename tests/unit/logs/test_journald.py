@@ -1,0 +1,104 @@
+import array
+import os
+import socket
+import struct
+
+import pytest
+
+from sampan.lib.dataclass import replace
+from sampan.logs.journald import make_settings
+from unit.logs.receivers import FACTS, receive
+
+
+def entry(message):
+    """Fields of a journal entry."""
+    found = {}
+    while message:
+        name, separator, rest = message.partition(b"\n")
+        if b"=" in name:
+            key, _, value = name.partition(b"=")
+            message = rest
+        else:
+            assert separator
+            (length,) = struct.unpack_from("<Q", rest)
+            key, value = name, rest[8 : 8 + length]
+            assert rest[8 + length : 9 + length] == b"\n"
+            message = rest[9 + length :]
+        found[key.decode()] = value.decode()
+    return found
+
+
+@pytest.fixture
+def journal(start, datagrams, tmp_path):
+    """Start the driver with these fields; return its pipeline and the journal's socket."""
+    path = str(tmp_path / "j")
+    return lambda **fields: (
+        start("journald", {"paths": [path], "fields": fields}),
+        datagrams(path),
+    )
+
+
+def test_fields_are_dockers_and_the_chosen_ones_in_the_journals_spelling():
+    options = {"labels": "com.x/y,-_", "env": "STAGE", "tag": "t-{{.Name}}"}
+    assert make_settings(options, replace(FACTS, labels={"com.x/y": "2", "-_": "x"}))["fields"] == {
+        "CONTAINER_ID": "0123456789ab",
+        "CONTAINER_ID_FULL": FACTS.id,
+        "CONTAINER_NAME": "box",
+        "CONTAINER_TAG": "t-box",
+        "IMAGE_NAME": "busybox",
+        "SYSLOG_IDENTIFIER": "t-box",
+        "COM_X_Y": "2",
+        "STAGE": "test",
+    }
+
+
+def test_entries_have_a_priority_and_values_with_newlines_are_counted(journal):
+    running, receiver = journal(LABEL="a\nb=c")
+    running.write(b"out\n")
+    running.write(b"err\n", "stderr")
+    assert [entry(message) for message in receive(receiver, 2)] == [
+        {"LABEL": "a\nb=c", "PRIORITY": "6", "MESSAGE": "out"},
+        {"LABEL": "a\nb=c", "PRIORITY": "3", "MESSAGE": "err"},
+    ]
+
+
+def test_pieces_of_a_long_line_say_so(journal):
+    running, receiver = journal(CONTAINER_NAME="box")
+    running.write(b"x" * 40_000 + b"\nshort\n")
+    first, second, last, short = map(entry, receive(receiver, 4))
+    assert first["CONTAINER_PARTIAL_MESSAGE"] == second["CONTAINER_PARTIAL_MESSAGE"] == "true"
+    assert "CONTAINER_PARTIAL_MESSAGE" not in last
+    assert len({piece["CONTAINER_PARTIAL_ID"] for piece in (first, second, last)}) == 1
+    assert [p["CONTAINER_PARTIAL_ORDINAL"] for p in (first, second, last)] == ["1", "2", "3"]
+    assert [p["CONTAINER_PARTIAL_LAST"] for p in (first, second, last)] == [
+        "false",
+        "false",
+        "true",
+    ]
+    assert sum(len(piece["MESSAGE"]) for piece in (first, second, last)) == 40_000
+    assert set(short) == {"CONTAINER_NAME", "PRIORITY", "MESSAGE"}
+
+
+def test_entries_too_large_for_a_datagram_come_as_a_sealed_memory_file(journal):
+    running, receiver = journal(LABEL="x" * 1_000_000)
+    running.write(b"hello\n")
+    data, ancillary, _, _ = receiver.recvmsg(1 << 20, socket.CMSG_SPACE(4))
+    assert data == b""
+    fd = array.array("i", ancillary[0][2])[0]
+    message = os.pread(fd, 2_000_000, 0)
+    with pytest.raises(OSError):
+        os.write(fd, b"x")
+    os.close(fd)
+    assert entry(message)["MESSAGE"] == "hello"
+    assert len(entry(message)["LABEL"]) == 1_000_000
+
+
+def test_a_journal_that_is_restarted_gets_everything(journal, datagrams, tmp_path):
+    running, receiver = journal()
+    running.write(b"one\n")
+    receive(receiver, 1)
+    receiver.close()
+    (tmp_path / "j").unlink()
+    running.write(b"two\n")
+    running.until(lambda: running.reports)
+    assert entry(datagrams(tmp_path / "j").recv(999))["MESSAGE"] == "two"
