@@ -172,7 +172,6 @@ def _caches(core: Core, registries: Registries) -> BuildCaches:
         snapshots=storage.snapshots,
         leases=storage.leases,
         workers=workers,
-        limit=core.config.max_concurrent_downloads,
     )
     return BuildCaches(
         images=storage.images,

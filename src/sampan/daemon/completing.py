@@ -15,7 +15,6 @@ from sampan.daemon.core import Core
 from sampan.daemon.images import Images, make_images, registry_settings
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.daemon.swarm_seat import Sought, SwarmSeat
-from sampan.engine.containers.views.usage import ContainerUsage
 from sampan.engine.disk_usage import DiskUsages
 from sampan.engine.networks import Networks
 from sampan.lib.dataclass import dataclass
@@ -77,9 +76,7 @@ async def make_rest(
 def _network_routes(
     core: Core, parts: Mechanisms, containers: Containers, swarm: SwarmSeat
 ) -> list[Route]:
-    networks = Networks(
-        service=parts.network, containers=ContainerUsage(core.containers), events=core.events
-    )
+    networks = Networks(service=parts.network, containers=core.containers, events=core.events)
     router = NetworksRouter(networks=swarm.networks(networks), connector=containers.connections)
     return list(refreshed(swarm, router.routes()))
 

@@ -177,7 +177,7 @@ class Config:
         dict, "Mirrors of single registries", Kind.REGISTRIES, flag="", live=True
     )
     default_registry: str = setting("", "Registry (HOST[:PORT]) in Docker Hub's place", live=True)
-    max_concurrent_downloads: int = setting(3, "Layers downloaded at once by each pull")
+    max_concurrent_downloads: int = setting(3, "Layers downloaded at once by each pull", live=True)
     max_concurrent_uploads: int = setting(5, "Layers uploaded at once by each push", live=True)
     max_download_attempts: int = setting(5, "How often a layer's download is tried", live=True)
     http_proxy: str = setting("", "Proxy for HTTP, in place of HTTP_PROXY")

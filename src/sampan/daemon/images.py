@@ -84,7 +84,6 @@ def make_images(core: Core, registries: Registries) -> Images:
         resolver=Resolver(registries),
         events=events,
         workers=workers,
-        max_downloads=core.config.max_concurrent_downloads,
     )
     pusher = Pusher(
         images=storage.images,

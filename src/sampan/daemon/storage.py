@@ -4,20 +4,20 @@ from collections.abc import Callable, Iterable
 
 from sampan.daemon.instance import Instance
 from sampan.lib.dataclass import dataclass
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 from sampan.store.gc import Collector
 from sampan.store.images import ImageStore
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database, Documents
-from sampan.store.snapshotter_overlay import OverlaySnapshotter
+from sampan.store.snapshots import Snapshotter
 from sampan.store.unpack import Unpacker
 
 
 @dataclass(frozen=True, slots=True)
 class Storage:
     database: Database
-    content: LocalContentStore
-    snapshots: OverlaySnapshotter
+    content: ContentStore
+    snapshots: Snapshotter
     images: ImageStore
     leases: Leases
     unpacker: Unpacker
@@ -41,10 +41,10 @@ def open_storage(instance: Instance) -> Storage:
         path.mkdir(parents=True, exist_ok=True, mode=0o710)
     instance.exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
     database = Database(instance.database)
-    content = LocalContentStore(instance.content)
+    content = ContentStore(instance.content)
     content.clean_ingest()
     content.clean_partial()
-    snapshots = OverlaySnapshotter(instance.snapshots, database)
+    snapshots = Snapshotter(instance.snapshots, database)
     snapshots.clean()
     return Storage(
         database=database,

@@ -1,17 +1,16 @@
 """Networks as clients see them: create, inspect, list, remove, prune; with events.
 
-The networks themselves belong to `network.service.NetworkService`; the names of the containers on
-them are asked through `ContainerNames`. Connecting and disconnecting containers is
-`engine.containers.connect`.
+The networks themselves belong to `network.service.NetworkService`. Containers are connected and
+disconnected in `engine.containers.run.connect`.
 """
 
 from collections.abc import Mapping, Sequence
 from ipaddress import ip_network
-from typing import Protocol
 
 import msgspec
 
 from sampan.engine.containers.create.names import check_length
+from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
 from sampan.errors import Denied, InvalidArgument, NotFound
 from sampan.lib import gotime
@@ -48,19 +47,12 @@ PRUNE_FILTERS = ("label", "label!", "until")
 PRUNED_AT_ONCE = 32  # containers that start meanwhile wait for so many
 
 
-class ContainerNames(Protocol):
-    """What networks need to know of containers."""
-
-    def name_of(self, container_id: str) -> str:
-        """The name without its slash; empty when there is no such container."""
-
-
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Networks:
     """The use cases of `docker network`, without connect and disconnect."""
 
     service: NetworkService
-    containers: ContainerNames
+    containers: ContainerRegistry
     events: EventLog
 
     async def create(self, request: NetworkCreate) -> NetworkCreated:
@@ -136,7 +128,7 @@ class Networks:
         return {
             container_id: _container_view(
                 # networking's own sandboxes and outlets are no containers' by name
-                endpoint.container_name or self.containers.name_of(container_id),
+                endpoint.container_name or self.containers.find_name(container_id),
                 endpoint,
             )
             for container_id, endpoint in endpoints.items()

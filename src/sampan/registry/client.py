@@ -15,6 +15,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import cached_property
 
 import aiohttp
 
@@ -171,7 +172,9 @@ class Registries:
 
 
 class Repository:
-    """A repository at an endpoint, as one client (its credentials) sees it."""
+    """A repository at an endpoint, as one pull or push (its credentials) sees it."""
+
+    _max_downloads = RegistrySettings().max_downloads
 
     def __init__(
         self,
@@ -194,6 +197,11 @@ class Repository:
         self._remembered = remembered
         self._renewing = asyncio.Lock()
         self._renewals = 0
+        self._max_downloads = registries.settings.max_downloads
+
+    @cached_property
+    def download_slots(self) -> asyncio.Semaphore:
+        return asyncio.Semaphore(self._max_downloads)
 
     @property
     def max_attempts(self) -> int:

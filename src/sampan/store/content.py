@@ -1,23 +1,44 @@
-"""What a content store is: blobs by digest, written once, never changed.
+"""The content store: blobs by digest, written once, never changed.
+
+    <root>/blobs/sha256/<hex>   committed blobs, mode 0400
+    <root>/ingest/<random>      blobs being written; all garbage after a restart
+    <root>/partial/<hex>        downloads that can be resumed, also after a restart
 
 Writing has one commit point: the bytes are fsynced under a temporary name, then renamed to their
-digest. So a digest that can be seen has its bytes, whatever died when. Two writers of one blob may
-race; both succeed, one set of bytes stays.
+digest. So a visible digest has its bytes, whenever the daemon died. Two writers of one blob may
+race; both succeed. An unreferenced blob is garbage, so whoever puts one holds a lease (leases.py).
 
-A download may leave its bytes behind when it is broken off, and go on with them later (`resume`).
-
-Whoever puts a blob before something refers to it holds a lease (store/leases.py): an unreferenced
-blob is garbage.
+A partial download is locked while it is written. It isn't synced, and counts for nothing until the
+digest of the whole was checked. Abandoned ones are kept for a day, up to a total size.
 """
 
+import fcntl
+import hashlib
+import os
+import secrets
+import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
-from typing import BinaryIO, Protocol, Self
+from typing import BinaryIO, Self
 
-from sampan.errors import DataLoss, NotFound
+from sampan.errors import DataLoss, Internal, NotFound
+from sampan.lib.atomicfile import fsync_dir
 from sampan.lib.dataclass import dataclass
-from sampan.oci.digest import Digest
+from sampan.linux.sync import start_writeback
+from sampan.oci.digest import PREFIX, Digest, encoded, parse_digest
+from sampan.store.members import NoSpace, is_full
+
+PARTIAL_LEAST_BYTES = 1 << 20  # less is quickly fetched again
+
+_FLUSH_EVERY = 8 << 20
+_PIECE = 1 << 20
+_SMALL = 64 << 10
+_GATHERED = 256 << 10
+
+PARTIAL_AGE_S = 24 * 3600
+PARTIAL_TOTAL_BYTES = 10 << 30
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,93 +67,270 @@ class WrongSize(DataLoss):
         self.found_bytes = found_bytes
 
 
-class Writer(Protocol):
-    """One blob on its way in; used by one thread. Leaving the context uncommitted aborts."""
+@contextmanager
+def _reporting_full_disk() -> Iterator[None]:
+    """Turn the errors of a full disk into NoSpace."""
+    try:
+        yield
+    except OSError as error:
+        if is_full(error):
+            raise NoSpace("content") from error
+        raise
+
+
+class Writer:
+    """Writes one blob from one thread; leaving the context without `commit` deletes the file.
+
+    Gathers small pieces, and starts writeback early so that the final fsync has little to do.
+    """
+
+    def __init__(
+        self, publish: Callable[[Path, Digest], None], path: Path, descriptor: int
+    ) -> None:
+        self._publish = publish
+        self._path = path
+        self._descriptor = descriptor
+        self._hash = hashlib.sha256()
+        self._size = 0  # of what was hashed and written; not of what is gathered
+        self._gathered = bytearray()
+        self._flushed = 0
+        self._open = True
 
     @property
     def digest(self) -> Digest:
-        """Of what was written so far."""
-        ...
+        """The digest of the bytes written so far."""
+        self._write_gathered()
+        return Digest(PREFIX + self._hash.hexdigest())
 
     @property
-    def size_bytes(self) -> int: ...
+    def size_bytes(self) -> int:
+        return self._size + len(self._gathered)
 
-    def write(self, data: bytes | bytearray | memoryview, /) -> None: ...
+    @property
+    def kept_bytes(self) -> int:
+        """The number of bytes that an earlier download left; new bytes go behind them."""
+        return 0
+
+    def open_kept(self) -> BinaryIO:
+        """Open a separate reader of the file, which grows as it is written."""
+        return open(f"/proc/self/fd/{self._descriptor}", "rb", buffering=0)  # noqa: PTH123 - unbuffered
+
+    def take_kept(self, is_stopped: Callable[[], bool]) -> None:
+        """Hash the bytes that an earlier download left. Call this before `write`."""
+        while self._size < self.kept_bytes and not is_stopped():
+            piece = os.pread(self._descriptor, _PIECE, self._size)
+            self._hash.update(piece)
+            self._size += len(piece)
+        self._flushed = self._size
+
+    def keep(self) -> None:
+        """Leave the file for a later download to resume; only a PartialWriter can."""
+
+    def write(self, data: bytes | bytearray | memoryview, /) -> None:
+        if len(data) < _SMALL:
+            self._gathered += data
+            if len(self._gathered) >= _GATHERED:
+                self._write_gathered()
+            return
+        self._write_gathered()
+        self._write(data)
+
+    def _write_gathered(self) -> None:
+        if self._gathered:
+            gathered, self._gathered = self._gathered, bytearray()
+            self._write(gathered)
+
+    def _write(self, data: bytes | bytearray | memoryview) -> None:
+        rest = memoryview(data)
+        self._hash.update(rest)
+        self._size += len(rest)
+        with _reporting_full_disk():
+            while rest:
+                rest = rest[os.write(self._descriptor, rest) :]
+        if self._size - self._flushed >= _FLUSH_EVERY:
+            start_writeback(self._descriptor, self._flushed, self._size - self._flushed)
+            self._flushed = self._size
 
     def commit(self, expected: Digest | None = None, expected_size: int | None = None) -> Info:
-        """Make it visible, durably. Raises WrongDigest or WrongSize, and nothing is there then."""
-        ...
+        """Make the blob visible, durably. Raises WrongDigest or WrongSize, and then doesn't."""
+        if not self._open:
+            raise Internal("the content writer is closed")
+        self._write_gathered()
+        if expected_size is not None and expected_size != self._size:
+            raise WrongSize(expected_bytes=expected_size, found_bytes=self._size)
+        if expected is not None and expected != self.digest:
+            raise WrongDigest(expected=expected, found=self.digest)
+        with _reporting_full_disk():
+            os.fchmod(self._descriptor, 0o400)
+            os.fsync(self._descriptor)
+            self._publish(self._path, self.digest)
+        self._close()
+        return Info(self.digest, self._size)
 
-    def __enter__(self) -> Self: ...
+    def _close(self) -> None:
+        self._open = False
+        os.close(self._descriptor)
+
+    def __enter__(self) -> Self:
+        return self
 
     def __exit__(
         self,
         kind: type[BaseException] | None,
         error: BaseException | None,
         trace: TracebackType | None,
-    ) -> None: ...
+    ) -> None:
+        if self._open:
+            self._path.unlink(missing_ok=True)  # before the lock goes with the descriptor
+            self._close()
 
 
-class ResumableWriter(Writer, Protocol):
-    """May begin with bytes that an earlier download left; nothing has vouched for them."""
+class PartialWriter(Writer):
+    """Continues a file in the folder of partial downloads, locked by its descriptor."""
+
+    def __init__(
+        self, publish: Callable[[Path, Digest], None], path: Path, descriptor: int
+    ) -> None:
+        super().__init__(publish, path, descriptor)
+        self._kept = os.lseek(descriptor, 0, os.SEEK_END)
+
+    def write(self, data: bytes | bytearray | memoryview, /) -> None:
+        """Write without gathering, so that a killed process leaves all that it has received."""
+        self._write(data)
 
     @property
     def kept_bytes(self) -> int:
-        """How many there are: what is written goes behind them."""
-        ...
-
-    def open_kept(self) -> BinaryIO:
-        """A reader of its own; the file grows by what is written."""
-        ...
-
-    def take_kept(self, is_stopped: Callable[[], bool]) -> None:
-        """Hash them: the first thing to do, before `write`."""
-        ...
+        return self._kept
 
     def keep(self) -> None:
-        """Before leaving the context: leave what is there for a later try."""
-        ...
+        if self._open and max(self._size, self._kept) >= PARTIAL_LEAST_BYTES:
+            self._close()
 
 
-class ContentStore(Protocol):
-    """Thread-safe; all methods block on the disk."""
+def lock_partial(path: Path) -> int | None:
+    """Open or create a partial download and lock it; return None if somebody else writes it."""
+    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        if path.stat().st_ino == os.fstat(descriptor).st_ino:
+            return descriptor
+    except (BlockingIOError, FileNotFoundError):  # its writer has it, or has just committed it
+        pass
+    except BaseException:
+        os.close(descriptor)
+        raise
+    os.close(descriptor)
+    return None
 
-    def writer(self) -> ResumableWriter:
-        """A blob from the beginning: nothing is kept, before or after."""
-        ...
 
-    def resume(self, expected: Digest, size_bytes: int) -> ResumableWriter:
-        """Of a blob that comes from afar; with nothing kept if another writer is at it."""
-        ...
+class ContentStore:
+    """The blobs of one daemon. Thread-safe; all methods block on the disk."""
 
-    def put(self, data: bytes, expected: Digest | None = None) -> Info: ...
+    def __init__(self, root: Path) -> None:
+        self._blobs = root / "blobs" / "sha256"
+        self._ingest = root / "ingest"
+        self._partial = root / "partial"
+        self._blobs.mkdir(parents=True, exist_ok=True, mode=0o700)
+        self._ingest.mkdir(exist_ok=True, mode=0o700)
+        self._partial.mkdir(exist_ok=True, mode=0o700)
+
+    def writer(self) -> Writer:
+        """Begin a new blob, which can't be resumed."""
+        path = self._ingest / secrets.token_hex(16)
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+        return Writer(self.publish, path, os.open(path, flags, 0o400))
+
+    def resume(self, expected: Digest, size_bytes: int) -> Writer:
+        """Continue the partial download of a blob, or begin anew if another writer has it."""
+        path = self._partial / encoded(parse_digest(expected))
+        descriptor = lock_partial(path)
+        if descriptor is None:
+            return self.writer()
+        if os.fstat(descriptor).st_size > size_bytes:
+            os.truncate(descriptor, 0)
+        return PartialWriter(self.publish, path, descriptor)
+
+    def put(self, data: bytes, expected: Digest | None = None) -> Info:
+        with self.writer() as writer:
+            writer.write(data)
+            if self.has(writer.digest) and expected in {None, writer.digest}:
+                return Info(writer.digest, writer.size_bytes)
+            return writer.commit(expected)
+
+    def publish(self, written: Path, digest: Digest) -> None:
+        """Rename a finished, fsynced file to its digest. For writers only."""
+        written.rename(self.path(digest))
+        fsync_dir(self._blobs)
+
+    def path(self, digest: Digest) -> Path:
+        """Return where the blob is or would be; checks the digest, as it becomes a file name."""
+        return self._blobs / encoded(parse_digest(digest))
 
     def open(self, digest: Digest) -> BinaryIO:
-        """Raises BlobNotFound."""
-        ...
+        """Open a blob for reading. Raises BlobNotFound."""
+        try:
+            return self.path(digest).open("rb", buffering=0)
+        except FileNotFoundError:
+            raise BlobNotFound(digest) from None
 
-    def read(self, digest: Digest) -> bytes: ...
+    def read(self, digest: Digest) -> bytes:
+        try:
+            return self.path(digest).read_bytes()
+        except FileNotFoundError:
+            raise BlobNotFound(digest) from None
 
-    def path(self, digest: Digest) -> Path: ...
+    def has(self, digest: Digest) -> bool:
+        return self.path(digest).exists()
 
-    def has(self, digest: Digest) -> bool: ...
-
-    def size(self, digest: Digest) -> int: ...
+    def size(self, digest: Digest) -> int:
+        return self._stat(digest).st_size
 
     def committed_ns(self, digest: Digest) -> int:
-        """When it became visible (Unix time): gc spares what is younger than a lease."""
-        ...
+        """Return the Unix time at which the blob became visible."""
+        return self._stat(digest).st_ctime_ns  # rename sets the change time
+
+    def _stat(self, digest: Digest) -> os.stat_result:
+        try:
+            return self.path(digest).stat()
+        except FileNotFoundError:
+            raise BlobNotFound(digest) from None
 
     def remove(self, digest: Digest) -> None:
-        """Idempotent."""
-        ...
+        self.path(digest).unlink(missing_ok=True)
 
-    def list(self) -> Iterator[Digest]: ...
+    def list(self) -> Iterator[Digest]:
+        for path in self._blobs.iterdir():
+            yield Digest(PREFIX + path.name)
 
     def clean_ingest(self) -> None:
-        """At start, before any writer: drop what a dead process left unfinished."""
-        ...
+        """Delete the unfinished blobs of a dead daemon. Call at start, before any writer."""
+        for path in self._ingest.iterdir():
+            with suppress(FileNotFoundError):
+                path.unlink()
 
     def clean_partial(self) -> None:
-        """Drop what unfinished downloads left, if it is old or too much, and nobody's."""
-        ...
+        """Delete abandoned partial downloads that are too old or exceed the total size."""
+        found = sorted(self._partial.iterdir(), key=_read_mtime_s, reverse=True)
+        total = 0
+        for path in found:
+            with suppress(FileNotFoundError):
+                status = path.stat()
+                total += status.st_size
+                is_old = status.st_mtime < time.time() - PARTIAL_AGE_S
+                if is_old or total > PARTIAL_TOTAL_BYTES:
+                    _remove_partial(path)
+
+
+def _read_mtime_s(path: Path) -> float:
+    try:
+        return path.stat().st_mtime
+    except FileNotFoundError:
+        return 0
+
+
+def _remove_partial(path: Path) -> None:
+    """Delete a partial download, unless somebody is writing it."""
+    descriptor = lock_partial(path)
+    if descriptor is not None:
+        path.unlink(missing_ok=True)
+        os.close(descriptor)

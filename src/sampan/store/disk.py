@@ -1,7 +1,8 @@
-"""Disk space as `du` counts it: allocated blocks, each inode once, directories included."""
+"""Sizes of directory trees. Files that vanish meanwhile, or lie beyond PATH_MAX, don't count."""
 
 import os
 import stat
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -9,34 +10,42 @@ _BLOCK = 512  # the unit of st_blocks, whatever the file system's own
 
 
 def allocated_bytes(path: Path, *, below_only: bool = False) -> int:
-    """Of a file, or of a directory with all below it. What vanishes meanwhile doesn't count.
+    """Return the disk space of a file or tree as `du` counts it: blocks, each inode once.
 
     `below_only` leaves the directory itself out, so that an empty one counts nothing.
     """
-    total = 0
+    try:
+        top = path.lstat()
+    except OSError:
+        return 0
+    below = _walk(path) if stat.S_ISDIR(top.st_mode) else ()
+    blocks = sum(found.st_blocks for found, is_first in below if is_first)
+    return (blocks + (0 if below_only else top.st_blocks)) * _BLOCK
+
+
+def measure_files(path: Path) -> tuple[int, int]:
+    """Return the apparent size of a tree's regular files, each inode once, and its entry count."""
+    total = count = 0
+    for found, is_first in _walk(path):
+        count += 1
+        total += found.st_size if is_first and stat.S_ISREG(found.st_mode) else 0
+    return total, count
+
+
+def _walk(path: Path) -> Iterator[tuple[os.stat_result, bool]]:
+    """Yield the status of each entry below `path`, and whether it is its inode's first name."""
     seen: set[tuple[int, int]] = set()
-    with suppress(OSError):
-        found = path.lstat()
-        if not below_only:
-            total = found.st_blocks * _BLOCK
-        pending = [os.fspath(path)] if stat.S_ISDIR(found.st_mode) else []
-        while pending:
-            total += _of_entries(pending, seen)
-    return total
-
-
-def _of_entries(pending: list[str], seen: set[tuple[int, int]]) -> int:
-    """The next directory's entries; those that are directories become pending."""
-    total = 0
-    with suppress(OSError), os.scandir(pending.pop()) as entries:
-        for entry in entries:
-            with suppress(OSError):
-                found = entry.stat(follow_symlinks=False)
+    pending = [os.fspath(path)]
+    while pending:
+        with suppress(OSError), os.scandir(pending.pop()) as entries:
+            for entry in entries:
+                try:
+                    found = entry.stat(follow_symlinks=False)
+                except OSError:
+                    continue
+                inode = found.st_dev, found.st_ino
+                yield found, inode not in seen
                 if stat.S_ISDIR(found.st_mode):
                     pending.append(entry.path)
                 elif found.st_nlink > 1:
-                    if (found.st_dev, found.st_ino) in seen:
-                        continue
-                    seen.add((found.st_dev, found.st_ino))
-                total += found.st_blocks * _BLOCK
-    return total
+                    seen.add(inode)

@@ -1,33 +1,64 @@
-"""What snapshots are: the layers of images (committed) and of containers and build steps (active).
+"""Snapshots: the layers of images (committed) and of containers and build steps (active).
 
     stage ---commit_stages---> committed (named by chain id, immutable, may have children)
     prepare -> active ---commit---> committed
 
-A stage is an empty directory to extract a layer into; it has no parent yet, because a layer's
-files don't depend on what lies below. Committed snapshots are named by their chain id, so equal
-stacks are shared. An active snapshot is what a container writes to. `mounts` says how to mount
-either one: read-write for an active, read-only for a committed snapshot.
+    <root>/<name>/fs     the layer's files: whiteouts are character devices 0/0
+    <root>/<name>/work   overlay's scratch directory; active snapshots only
+    <root>/empty         lowest layer of snapshots that have nothing below
 
-Unreferenced committed snapshots are garbage (store/gc.py); active ones belong to who prepared them.
+Names are short random words, since they make up the options of a mount. The database says which
+directory belongs to which snapshot; a directory that no row names is deleted at start. A layer's
+row is committed after syncfs, so no crash leaves a layer that looks whole and isn't. Active
+snapshots aren't synced; one that a power cut took is made anew at start, empty. After a volatile
+mount the kernel refuses the scratch directory until its mark is removed (overlayfs.rst).
+
+Layers are independent of each other on disk because overlay's index, metacopy and redirect_dir are
+off. Unreferenced committed snapshots are garbage (gc.py); active ones belong to their maker.
 """
 
+import logging
+import os
+import secrets
+import sqlite3
+import stat
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
-from typing import NewType, Protocol
+from typing import NewType
 
 from sampan.errors import AlreadyExists, Conflict, NotFound
+from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
+from sampan.lib.log import fields
 from sampan.linux.idmap import IdMap
-from sampan.linux.mounts import Mount
+from sampan.linux.mounts import Mount, overlay
+from sampan.linux.sync import syncfs
 from sampan.oci.digest import ChainId
+from sampan.store.disk import measure_files
+from sampan.store.metadata import Database
+from sampan.store.overlay_trial import UnfitFolder, end_trial, try_overlay
+from sampan.store.removal import remove_tree
 
 SnapshotKey = NewType("SnapshotKey", str)
 MAX_LAYERS = 500  # OVL_MAX_STACK of fs/overlayfs/params.h
+log = logging.getLogger(__name__)
+
+OPTIONS = ("index=off", "metacopy=off", "redirect_dir=off")
+_EMPTY = "empty"
+_DEAD = "dead-"
+_MARK = "work/incompat/volatile"
+_CHAIN = (
+    "WITH RECURSIVE chain(depth, key) AS (SELECT 0, ?1 UNION ALL"
+    " SELECT depth + 1, snapshots.parent FROM chain JOIN snapshots USING (key)"
+    " WHERE snapshots.parent IS NOT NULL)"
+    " SELECT snapshots.* FROM chain JOIN snapshots USING (key) ORDER BY depth"
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """Of the snapshot's own layer: apparent sizes of files, each inode once."""
+    """The apparent size of a layer's own files, each inode once, and their number."""
 
     size_bytes: int
     inodes: int
@@ -35,7 +66,7 @@ class Usage:
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """A directory that nobody sees yet."""
+    """An empty directory to extract a layer into; no snapshot yet."""
 
     key: SnapshotKey
     path: Path
@@ -53,7 +84,7 @@ class StagedLayer:
 
 @dataclass(frozen=True, slots=True)
 class ShiftedView:
-    """Where all snapshots are mounted once more with the owners of a user namespace."""
+    """A second mount of all snapshots, with the owners of a user namespace."""
 
     root: Path
     ids: IdMap
@@ -96,74 +127,329 @@ def check_depth(layers: int) -> None:
         raise TooManyLayers
 
 
-class Snapshotter(Protocol):
-    """Thread-safe; methods block on the disk. Keys may be given as SnapshotKey or ChainId."""
+class Snapshotter:
+    """Owns `root` and the table `snapshots`. Thread-safe; methods block on the disk."""
 
-    def stage(self) -> Stage: ...
+    def __init__(self, root: Path, database: Database) -> None:
+        self._root = root
+        self._database = database
+        root.mkdir(parents=True, exist_ok=True, mode=0o700)
+        (root / _EMPTY).mkdir(exist_ok=True, mode=0o755)
+        self._stages: set[str] = set()
+        self._unfit: UnfitFolder | None = None
+        self._view: ShiftedView | None = None
 
-    def drop_stage(self, stage: Stage) -> None:
-        """Idempotent."""
-        ...
+    @property
+    def root(self) -> Path:
+        return self._root
 
-    def commit_stage(
-        self, stage: Stage, name: ChainId, parent: ChainId | None, usage: Usage | None = None
-    ) -> None: ...
-
-    def commit_stages(self, layers: Sequence[StagedLayer]) -> None:
-        """All or none, durable on return; a layer that is there already drops its stage."""
-        ...
-
-    def prepare(self, key: SnapshotKey, parent: ChainId | None) -> None:
-        """Raises SnapshotExists, or SnapshotNotFound for the parent."""
-        ...
-
-    def prepare_all(self, parents: Mapping[SnapshotKey, ChainId | None]) -> None:
-        """The same for many: all or none, in one commit."""
-        ...
-
-    def commit(self, key: SnapshotKey, name: ChainId) -> None:
-        """Make an active snapshot a layer. If `name` is there already, the active one goes."""
-        ...
+    def show(self, view: ShiftedView | None) -> None:
+        """Use `view` for shifted mounts from now on. Raises UnfitFolder if overlay can't use it."""
+        if view is not None:
+            try_overlay(self._root, OPTIONS, seen_at=view.root, owner=view.ids.root)
+        self._view = view
 
     @property
     def shifted_ids(self) -> IdMap | None:
-        """The containers' user namespace; None if they have none."""
-        ...
+        return self._view.ids if self._view else None
 
-    def mounts(self, key: str, *, volatile: bool = False, shifted: bool = False) -> list[Mount]:
-        """To be mounted next, and once. `volatile` is for what nobody wants after a power cut:
-        syncing files of an active snapshot does nothing then, and neither does unmounting it.
-        `shifted`: owners are those of the containers' user namespace, as `ShiftedView` has it.
-        """
-        ...
+    def check(self) -> None:
+        """Try an overlay mount in an empty store; if that fails, `stage` raises the reason."""
+        with self._database.reading() as cursor:
+            if cursor.execute("SELECT 1 FROM snapshots LIMIT 1").fetchone():
+                return
+        try:
+            try_overlay(self._root, OPTIONS)
+        except UnfitFolder as refusal:
+            log.warning(fields("snapshots.unfit", reason=refusal.message, hint=refusal.hint))
+            self._unfit = refusal
 
-    def upper(self, key: str) -> Path:
-        """The directory of the snapshot's own files."""
-        ...
+    def clean(self) -> None:
+        """Delete directories that no row names, and remake those of active snapshots. At start."""
+        with self._database.reading() as cursor:
+            rows: list[Row] = cursor.execute("SELECT * FROM snapshots").fetchall()
+        known = {row[3] for row in rows} | {_EMPTY} | self._stages
+        for name in set(os.listdir(self._root)) - known:  # noqa: PTH208 - thousands, too
+            end_trial(self._root / name)
+            remove_tree(self._root / name)
+        for key, parent, committed, directory, *_ in rows:
+            if not committed and not os.path.isdir(f"{self._root}/{directory}/work"):  # noqa: PTH112 - thousands
+                log.warning(fields("snapshot.remade", key=key))
+                with suppress(OSError):  # a full disk: this one can't be mounted, all others can
+                    self._remake(directory, parent)
 
-    def lowers(self, key: str) -> list[Path]:
-        """The directories below it, uppermost first."""
-        ...
+    def _remake(self, directory: str, parent: str | None) -> None:
+        """Make an active snapshot's directories again; `work` comes last and marks them whole."""
+        path = self._locate_files(directory)
+        path.mkdir(parents=True, exist_ok=True)
+        path.chmod(0o755)
+        if parent is not None:
+            _copy_root_attributes(self.upper(parent), path)
+        (self._root / directory / "work").mkdir(mode=0o700)
+
+    # --- layers -----------------------------------------------------------------------------
+
+    def stage(self) -> Stage:
+        if self._unfit:
+            raise self._unfit
+        name = secrets.token_hex(4)
+        self._stages.add(name)
+        path = self._root / name / "fs"
+        path.mkdir(parents=True)
+        path.chmod(0o755)
+        return Stage(SnapshotKey(name), path)
+
+    def drop_stage(self, stage: Stage) -> None:
+        if stage.key in self._stages:
+            self._stages.discard(stage.key)
+            self._discard(stage.key)
+
+    def commit_stage(
+        self, stage: Stage, name: ChainId, parent: ChainId | None, usage: Usage | None = None
+    ) -> None:
+        self.commit_stages([StagedLayer(stage, name, parent, usage)])
+
+    def commit_stages(self, layers: Sequence[StagedLayer]) -> None:
+        """Turn stages into layers, all or none, durably; drop those whose layer exists."""
+        if not layers:
+            return
+        used = [layer.usage or measure(layer.stage.path) for layer in layers]
+        self._sync()
+        unused = []
+        with self._database.transaction() as cursor:
+            for layer, usage in zip(layers, used, strict=True):
+                if _find_row(cursor, layer.name) is not None:
+                    unused.append(layer.stage)
+                    continue
+                if layer.parent is not None and _find_row(cursor, layer.parent) is None:
+                    raise SnapshotNotFound(layer.parent)
+                _insert(cursor, layer.name, layer.parent, layer.stage.key, committed=usage)
+        for stage in unused:
+            self.drop_stage(stage)
+        self._stages.difference_update(layer.stage.key for layer in layers)
+
+    def prepare(self, key: SnapshotKey, parent: ChainId | None) -> None:
+        self.prepare_all({key: parent})
+
+    def prepare_all(self, parents: Mapping[SnapshotKey, ChainId | None]) -> None:
+        """Make active snapshots, all or none. Raises SnapshotExists, SnapshotNotFound."""
+        models = {parent: self.upper(parent) for parent in {*parents.values()} if parent}
+        stages: dict[SnapshotKey, Stage] = {}
+        try:
+            for key, parent in parents.items():
+                stage = stages[key] = self.stage()
+                if parent is not None:
+                    _copy_root_attributes(models[parent], stage.path)
+                (self._root / stage.key / "work").mkdir(mode=0o700)
+            # nobody misses it after a power cut: whoever names it in a record commits that later
+            with self._database.transaction(durable=False) as cursor:
+                for key, parent in parents.items():
+                    _insert_active(cursor, key, parent, stages[key])
+        except BaseException:
+            for stage in stages.values():
+                self.drop_stage(stage)
+            raise
+        self._stages.difference_update(stage.key for stage in stages.values())
+
+    def commit(self, key: SnapshotKey, name: ChainId) -> None:
+        """Turn an unmounted active snapshot into a layer; delete it if `name` exists already."""
+        directory = self._get_directory(key)
+        with suppress(FileNotFoundError):  # when done again after a crash in between
+            remove_tree(self._root / directory / "work")
+        usage = measure(self._root / directory / "fs")
+        self._sync()
+        with self._database.transaction() as cursor:
+            exists = _find_row(cursor, name) is not None
+            if exists:
+                cursor.execute("DELETE FROM snapshots WHERE key = ?", (key,))
+            else:
+                cursor.execute(
+                    "UPDATE snapshots SET key = ?, committed = 1, size_bytes = ?, inodes = ?,"
+                    " created_ns = ? WHERE key = ?",
+                    (name, usage.size_bytes, usage.inodes, gotime.now_ns(), key),
+                )
+        if exists:
+            self._discard(directory)
 
     def remove(self, key: str) -> None:
-        """Idempotent. Raises SnapshotHasChildren."""
-        ...
+        """Delete a snapshot and its files. Idempotent. Raises SnapshotHasChildren."""
+        with self._database.reading() as cursor:
+            row = _find_row(cursor, key)
+        if row is None:
+            return
+        statement = "DELETE FROM snapshots WHERE key = ? AND directory = ?"  # it may be a new one
+        try:
+            # an active one that a power cut brings back is empty, and removed again at the start
+            with self._database.transaction(durable=bool(row[2])) as cursor:
+                cursor.execute(statement, (key, row[3]))
+        except sqlite3.IntegrityError as error:
+            raise SnapshotHasChildren(key) from error
+        self._discard(row[3])
 
     def unlink(self, keys: Iterable[str]) -> dict[str, Path]:
-        """Forget these, but for such as others stand on, in one commit. The files are left: a
-        directory for each that the caller is to delete."""
-        ...
+        """Forget the childless ones of these snapshots; return their directories, to be deleted."""
+        directories: dict[str, str] = {}
+        with self._database.transaction() as cursor:
+            for key in keys:
+                row = _find_row(cursor, key)
+                if row is not None:
+                    with suppress(sqlite3.IntegrityError):
+                        cursor.execute("DELETE FROM snapshots WHERE key = ?", (key,))
+                        directories[key] = row[3]
+        aside = {key: self._set_aside(directory) for key, directory in directories.items()}
+        return {key: path for key, path in aside.items() if path is not None}
 
-    def exists(self, key: str) -> bool: ...
+    # --- looking ----------------------------------------------------------------------------
 
-    def get(self, key: str) -> Snapshot: ...
+    def mounts(self, key: str, *, volatile: bool = False, shifted: bool = False) -> list[Mount]:
+        """Return the mounts of a snapshot, read-only if it is committed; use them next, and once.
 
-    def parent(self, key: str) -> SnapshotKey | None: ...
+        `volatile` makes syncs do nothing. `shifted` shows the owners of the `ShiftedView`.
+        """
+        chain = self._read_chain(key)
+        check_depth(len(chain))
+        _, _, committed, directory, *_ = chain[0]
+        view = self._view if shifted else None
+        root, owner = (view.root, view.ids.root) if view else (self._root, None)
+        lowers = [root / row[3] / "fs" for row in chain]
+        if committed:
+            # overlay without an upper directory wants two lower ones
+            return [overlay([*lowers, root / _EMPTY], options=(*OPTIONS, "ro"), owner=owner)]
+        below = lowers[1:] or [root / _EMPTY]
+        with suppress(FileNotFoundError):
+            remove_tree(self._root / directory / "work" / _MARK)
+        options = (*OPTIONS, "volatile") if volatile else OPTIONS
+        work = root / directory / "work"
+        return [overlay(below, upper=lowers[0], work=work, options=options, owner=owner)]
 
-    def usage(self, key: str) -> Usage: ...
+    def upper(self, key: str) -> Path:
+        """Return the directory of the snapshot's own files."""
+        return self._locate_files(self._get_directory(key))
+
+    def lowers(self, key: str) -> list[Path]:
+        """Return the directories of the layers below the snapshot, uppermost first."""
+        return [self._locate_files(row[3]) for row in self._read_chain(key)[1:]]
+
+    def _get_row(self, key: str) -> "Row":
+        with self._database.reading() as cursor:
+            row = _find_row(cursor, key)
+        if row is None:
+            raise SnapshotNotFound(key)
+        return row
+
+    def exists(self, key: str) -> bool:
+        with self._database.reading() as cursor:
+            return _find_row(cursor, key) is not None
+
+    def get(self, key: str) -> Snapshot:
+        return _parse_row(self._get_row(key))
+
+    def parent(self, key: str) -> SnapshotKey | None:
+        return self.get(key).parent
+
+    def usage(self, key: str) -> Usage:
+        """Return a layer's own size: as recorded if it is committed, else as measured now."""
+        found = self.get(key)
+        return found.usage if found.committed else measure(self.upper(key))
 
     def chain_usage(self, key: str) -> Usage:
-        """Of a committed snapshot with all below it."""
-        ...
+        """Return the size of a committed snapshot with all layers below it."""
+        rows = self._read_chain(key)
+        return Usage(sum(row[4] for row in rows), sum(row[5] for row in rows))
 
-    def walk(self) -> Iterator[Snapshot]: ...
+    def walk(self) -> Iterator[Snapshot]:
+        with self._database.reading() as cursor:
+            rows = cursor.execute("SELECT * FROM snapshots ORDER BY created_ns").fetchall()
+        yield from map(_parse_row, rows)
+
+    # --- inside -----------------------------------------------------------------------------
+
+    def _locate_files(self, directory: str) -> Path:
+        return self._root / directory / "fs"
+
+    def _get_directory(self, key: str) -> str:
+        return self._get_row(key)[3]
+
+    def _read_chain(self, key: str) -> "list[Row]":
+        """Return the rows of a snapshot and of all below it, uppermost first."""
+        with self._database.reading() as cursor:
+            found: list[Row] = cursor.execute(_CHAIN, (key,)).fetchall()
+        missing = found[-1][1] if found else key
+        if missing is not None:
+            raise SnapshotNotFound(missing)
+        return found
+
+    def _discard(self, directory: str) -> None:
+        doomed = self._set_aside(directory)
+        if doomed is not None:
+            with suppress(OSError):
+                remove_tree(doomed)
+
+    def _set_aside(self, directory: str) -> Path | None:
+        """Rename a directory for deletion; if that fails, the next start deletes it."""
+        doomed = self._root / (_DEAD + secrets.token_hex(4))
+        with suppress(FileNotFoundError):
+            (self._root / directory).rename(doomed)
+            return doomed
+        return None
+
+    def _sync(self) -> None:
+        descriptor = os.open(self._root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            syncfs(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+# key, parent, committed, directory, size_bytes, inodes, created_ns
+Row = tuple[str, str | None, int, str, int, int, int]
+
+
+def _find_row(cursor: sqlite3.Cursor, key: str) -> Row | None:
+    row: Row | None = cursor.execute("SELECT * FROM snapshots WHERE key = ?", (key,)).fetchone()
+    return row
+
+
+def _insert(
+    cursor: sqlite3.Cursor,
+    key: str,
+    parent: str | None,
+    directory: str,
+    *,
+    committed: Usage | None = None,
+) -> None:
+    usage = committed or Usage(0, 0)
+    row = (key, parent, committed is not None, directory, usage.size_bytes, usage.inodes)
+    cursor.execute("INSERT INTO snapshots VALUES (?, ?, ?, ?, ?, ?, ?)", (*row, gotime.now_ns()))
+
+
+def _insert_active(
+    cursor: sqlite3.Cursor, key: SnapshotKey, parent: ChainId | None, stage: Stage
+) -> None:
+    if _find_row(cursor, key) is not None:
+        raise SnapshotExists(key)
+    if parent is not None and _find_row(cursor, parent) is None:
+        raise SnapshotNotFound(parent)
+    _insert(cursor, key, parent, stage.key)
+
+
+def _parse_row(row: Row) -> Snapshot:
+    key, parent, committed, _, size_bytes, inodes, created_ns = row
+    return Snapshot(
+        SnapshotKey(key),
+        None if parent is None else SnapshotKey(parent),
+        bool(committed),
+        created_ns,
+        Usage(size_bytes, inodes),
+    )
+
+
+def _copy_root_attributes(source: Path, target: Path) -> None:
+    """Copy a directory's owner and mode: the uppermost layer's are those of a container's "/"."""
+    found = source.stat()
+    os.chown(target, found.st_uid, found.st_gid)
+    target.chmod(stat.S_IMODE(found.st_mode))
+
+
+def measure(path: Path) -> Usage:
+    return Usage(*measure_files(path))

@@ -64,11 +64,11 @@ from sampan.runtime.runtimes import Runtimes
 from sampan.runtime.seccomp import SeccompPrograms
 from sampan.runtime.tasks import TaskService
 from sampan.store.apply import extract
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database, Documents
-from sampan.store.snapshotter_overlay import OverlaySnapshotter
+from sampan.store.snapshots import Snapshotter
 from sampan.volumes.store import VolumeStore
 from sampan.wire.containers import CreateRequest, HostSettings
 
@@ -92,8 +92,8 @@ class World:
     async def open(self) -> None:
         workers = self.workers = Workers()
         self.database = Database(self.home / "data" / "sampan.db")
-        self.content = LocalContentStore(self.home / "data" / "content")
-        self.snapshots = OverlaySnapshotter(self.home / "data" / "snapshots", self.database)
+        self.content = ContentStore(self.home / "data" / "content")
+        self.snapshots = Snapshotter(self.home / "data" / "snapshots", self.database)
         self.images = ImageStore(self.database, self.content)
         self.events = EventLog()
         self.registry = ContainerRegistry(

@@ -27,14 +27,14 @@ from sampan.registry.client import Registries
 from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.resolver import Resolver
 from sampan.registry.settings import RegistrySettings
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 from sampan.store.gc import Collector
 from sampan.store.images import ImageStore
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database, Documents
 from sampan.store.oci_load import ImageLoader
 from sampan.store.oci_save import ImageSaver
-from sampan.store.snapshotter_overlay import OverlaySnapshotter
+from sampan.store.snapshots import Snapshotter
 from sampan.store.unpack import Unpacker
 
 HTPASSWD = "me:$2b$05$Fkiw2K./OFDYZLrC3vTFeOnD5kwn3KFzmobphVCwLVuRsQ5lPeKvO\n"  # "secret"
@@ -96,9 +96,9 @@ class Engine:
         root.mkdir(exist_ok=True)
         self.root = root
         self.database = Database(root / "sampan.db")
-        self.content = LocalContentStore(root / "content")
+        self.content = ContentStore(root / "content")
         self.images = ImageStore(self.database, self.content)
-        self.snapshots = OverlaySnapshotter(root / "snapshots", self.database)
+        self.snapshots = Snapshotter(root / "snapshots", self.database)
         self.leases = Leases()
         self.workers = Workers()
         self.log = EventLog()

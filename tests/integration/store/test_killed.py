@@ -13,12 +13,12 @@ import pytest
 
 from sampan.errors import Internal
 from sampan.oci.digest import chain_ids, sha256_of
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database
 from sampan.store.oci_load import ImageLoader
-from sampan.store.snapshotter_overlay import OverlaySnapshotter
+from sampan.store.snapshots import Snapshotter
 from sampan.store.unpack import Unpacker
 
 pytestmark = pytest.mark.integration
@@ -41,8 +41,8 @@ print("done", flush=True)
 class Store:
     def __init__(self, root):
         self.database = Database(root / "db")
-        self.content = LocalContentStore(root / "content")
-        self.snapshotter = OverlaySnapshotter(root / "snapshots", self.database)
+        self.content = ContentStore(root / "content")
+        self.snapshotter = Snapshotter(root / "snapshots", self.database)
         self.images = ImageStore(self.database, self.content)
         loader = ImageLoader(
             content=self.content,

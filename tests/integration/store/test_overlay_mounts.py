@@ -14,8 +14,7 @@ from sampan.store.apply import extract
 from sampan.store.diff import changes, write_layer
 from sampan.store.metadata import Database
 from sampan.store.overlay_trial import UnfitFolder
-from sampan.store.snapshots import StagedLayer
-from sampan.store.snapshotter_overlay import OverlaySnapshotter
+from sampan.store.snapshots import Snapshotter, StagedLayer
 
 pytestmark = pytest.mark.integration
 
@@ -24,7 +23,7 @@ pytestmark = pytest.mark.integration
 def snapshotter(tmp_path):
     database = Database(tmp_path / "db")
     # a long path, as under /var/lib: the options of the mount must fit all the same
-    yield OverlaySnapshotter(tmp_path / ("data-root-" * 8) / "snapshots", database)
+    yield Snapshotter(tmp_path / ("data-root-" * 8) / "snapshots", database)
     database.close()
 
 
@@ -166,7 +165,7 @@ def test_a_folder_that_is_on_overlay_itself_says_so(tmp_path, mounted, snapshott
     snapshotter.check()
     snapshotter.prepare("a", None)
     with closing(Database(tmp_path / "inner")) as database:
-        inner = OverlaySnapshotter(mounted("a") / "snapshots", database)
+        inner = Snapshotter(mounted("a") / "snapshots", database)
         inner.check()
         with pytest.raises(UnfitFolder, match=r"file system \(overlay\) refuses overlay mounts"):
             inner.stage()

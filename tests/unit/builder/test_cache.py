@@ -16,7 +16,7 @@ from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import History, ImageSpec, RootFS
 from sampan.oci.mediatypes import DOCKER_LAYER
 from sampan.oci.reference import parse_reference
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 from sampan.store.image_records import LocalLayer
 from sampan.store.images import ImageStore
 from sampan.store.metadata import Database, Documents
@@ -31,7 +31,7 @@ def database(tmp_path):
 
 @pytest.fixture
 def images(tmp_path, database):
-    return ImageStore(database, LocalContentStore(tmp_path / "content"))
+    return ImageStore(database, ContentStore(tmp_path / "content"))
 
 
 @pytest.fixture

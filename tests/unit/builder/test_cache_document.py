@@ -26,7 +26,7 @@ from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import History, ImageSpec, RootFS
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.metadata import Database
 
@@ -47,7 +47,7 @@ def spec(*names, empty=0):
 def world(tmp_path):
     """base <- one <- two(ENV); other stage: base <- three."""
     database = Database(tmp_path / "db")
-    content = LocalContentStore(tmp_path / "content")
+    content = ContentStore(tmp_path / "content")
     images = ImageStore(database, content)
 
     def add(found, *names):

@@ -13,14 +13,14 @@ from sampan.oci import image_config
 from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import ImageRunConfig, ImageSpec
 from sampan.oci.platform import host_platform
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.metadata import Database, Documents
 
 
 def test_an_image_that_is_removed_during_a_build_is_no_hit(tmp_path):
     database = Database(tmp_path / "sampan.db")
-    images = ImageStore(database, LocalContentStore(tmp_path / "content"))
+    images = ImageStore(database, ContentStore(tmp_path / "content"))
     named = images.add(image_config.encode(ImageSpec()), (), size_bytes=0)
     cache = CacheWithImports(
         BuildCache(Documents(database, "buildcache"), images, Workers()),

@@ -6,19 +6,19 @@ from dataclasses import dataclass
 
 import pytest
 
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database
-from sampan.store.snapshotter_overlay import OverlaySnapshotter
+from sampan.store.snapshots import Snapshotter
 from sampan.store.unpack import Unpacker
 
 
 @dataclass
 class Store:
-    content: LocalContentStore
+    content: ContentStore
     database: Database
-    snapshotter: OverlaySnapshotter
+    snapshotter: Snapshotter
     images: ImageStore
     leases: Leases
     unpacker: Unpacker
@@ -33,8 +33,8 @@ def database(tmp_path):
 
 @pytest.fixture
 def store(tmp_path, database):
-    content = LocalContentStore(tmp_path / "content")
-    snapshotter = OverlaySnapshotter(tmp_path / "snapshots", database)
+    content = ContentStore(tmp_path / "content")
+    snapshotter = Snapshotter(tmp_path / "snapshots", database)
     return Store(
         content,
         database,

@@ -4,14 +4,14 @@ import sqlite3
 
 from sampan.oci.image_config import ImageSpec, encode
 from sampan.oci.reference import parse_reference
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.metadata import Database
 from sampan.store.schema import MIGRATIONS
 
 
 def test_images_of_version_1_keep_their_names_and_digests(tmp_path):
-    content = LocalContentStore(tmp_path / "content")
+    content = ContentStore(tmp_path / "content")
     image = content.put(encode(ImageSpec(architecture="amd64", os="linux"))).digest
     pulled = "sha256:" + "d" * 64
     old = sqlite3.connect(tmp_path / "db")

@@ -8,7 +8,7 @@ import pytest
 
 from sampan.errors import DataLoss
 from sampan.oci.digest import encoded, sha256_of
-from sampan.store import content_local
+from sampan.store.content import PARTIAL_AGE_S
 from sampan.store.ingest import LayerIngest
 
 DATA = os.urandom(3 << 20)
@@ -80,9 +80,9 @@ def test_old_ones_and_too_many_are_cleaned(store, partial, tmp_path, monkeypatch
     for number, blob in enumerate(blobs):
         leave(store.content, blob, sha256_of(blob), len(blob))
         path = tmp_path / "content/partial" / names[number]
-        age_s = content_local.PARTIAL_AGE_S + 1 if number == 0 else number
+        age_s = PARTIAL_AGE_S + 1 if number == 0 else number
         os.utime(path, times=(time.time() - age_s,) * 2)
-    monkeypatch.setattr(content_local, "PARTIAL_TOTAL_BYTES", 5 << 20)
+    monkeypatch.setattr("sampan.store.content.PARTIAL_TOTAL_BYTES", 5 << 20)
     with store.content.resume(sha256_of(blobs[3]), len(blobs[3])) as writer:  # the older of three
         store.content.clean_partial()
         assert partial() == set(names[1:])

@@ -12,7 +12,7 @@ from sampan.oci.mediatypes import DOCKER_LAYER
 from sampan.oci.platform import host_platform, parse_platform
 from sampan.oci.reference import parse_reference
 from sampan.store.attestations import find_statements
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.index_writer import Attestation, IndexWriter, Part
 from sampan.store.leases import Leases
@@ -20,7 +20,7 @@ from sampan.store.metadata import Database
 from sampan.store.oci_load import ImageLoader
 from sampan.store.oci_save import ImageSaver
 from sampan.store.save_published import find_copy
-from sampan.store.snapshotter_overlay import OverlaySnapshotter
+from sampan.store.snapshots import Snapshotter
 from sampan.store.unpack import Unpacker
 
 OTHER = parse_platform("linux/s390x")
@@ -56,8 +56,8 @@ def archive(store, make_tar):
 def elsewhere(tmp_path):
     """Another engine's store: (images, load)."""
     database = Database(tmp_path / "other.db")
-    content = LocalContentStore(tmp_path / "other-content")
-    snapshotter = OverlaySnapshotter(tmp_path / "other-snapshots", database)
+    content = ContentStore(tmp_path / "other-content")
+    snapshotter = Snapshotter(tmp_path / "other-snapshots", database)
     images = ImageStore(database, content)
     loader = ImageLoader(
         content=content,

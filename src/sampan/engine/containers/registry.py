@@ -252,6 +252,11 @@ class ContainerRegistry:
                 found.setdefault(name, []).append(container.id)
         return found
 
+    def find_name(self, container_id: str) -> str:
+        """Return the container's name without its slash; "" if there is no such container."""
+        container = self.find(container_id)
+        return container.name if container else ""
+
     def linking(self) -> Containers:
         """Those with links to others."""
         return [one for one in self._records.values() if one.links]

@@ -9,12 +9,10 @@ daemon is killed, the blob's bytes stay as a partial download; the next pull rea
 the digest and the tree, and fetches what is missing. If they turn out bad it begins anew, once.
 """
 
-import asyncio
 import hashlib
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from enum import StrEnum
-from weakref import WeakKeyDictionary
 
 from sampan.engine.images.ingesting import layer_ingest
 from sampan.engine.images.reporting import StorageFailed
@@ -64,7 +62,7 @@ class FetchedLayer:
 
 
 class LayerFetcher:
-    """Downloads layers, at most `limit` at once for each pull (each has its own `Repository`)."""
+    """Downloads layers, as many at once as the pull's `Repository` has slots."""
 
     def __init__(
         self,
@@ -73,14 +71,11 @@ class LayerFetcher:
         snapshots: Snapshotter,
         leases: Leases,
         workers: Workers,
-        limit: int,
     ) -> None:
         self._content = content
         self._snapshots = snapshots
         self._leases = leases
         self._workers = workers
-        self._limit = limit
-        self._slots: WeakKeyDictionary[Repository, asyncio.Semaphore] = WeakKeyDictionary()
         self._transfers: Transfers[LayerState, FetchedLayer] = Transfers()
 
     async def fetch(
@@ -111,10 +106,9 @@ class LayerFetcher:
     ) -> FetchedLayer:
         lease = held.enter_context(self._leases.hold())
         lease.add_content(layer.digest)
-        slots = self._slots.setdefault(repository, asyncio.Semaphore(self._limit))
-        if slots.locked():
+        if repository.download_slots.locked():
             publish(LayerState(Phase.WAITING))
-        async with slots:
+        async with repository.download_slots:
             if await self._workers.run(self._content.has, layer.digest):
                 publish(LayerState(Phase.COMPLETE, layer.size))
                 return FetchedLayer(None)

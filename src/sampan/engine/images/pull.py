@@ -71,7 +71,6 @@ class Puller:
         resolver: Resolver,
         events: ImageEvents,
         workers: Workers,
-        max_downloads: int = 3,
     ) -> None:
         self._images = images
         self._content = content
@@ -84,11 +83,7 @@ class Puller:
         self._here = LayersHere(images, content, snapshots)
         self._prover = Prover(images=images, content=content, workers=workers)
         self._layers = LayerFetcher(
-            content=content,
-            snapshots=snapshots,
-            leases=leases,
-            workers=workers,
-            limit=max_downloads,
+            content=content, snapshots=snapshots, leases=leases, workers=workers
         )
         self._pulls: Transfers[Progress, Image] = Transfers()
 

@@ -21,14 +21,13 @@ from sampan.oci import image_config
 from sampan.oci.digest import chain_ids, sha256_of
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec, RootFS
 from sampan.oci.reference import parse_reference
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database, Documents
 from sampan.store.oci_load import ImageLoader
 from sampan.store.oci_save import ImageSaver
-from sampan.store.snapshots import Usage
-from sampan.store.snapshotter_overlay import OverlaySnapshotter
+from sampan.store.snapshots import Snapshotter, Usage
 from sampan.store.unpack import Unpacker
 
 sys.path.insert(0, str(Path(__file__).parent))
@@ -61,9 +60,9 @@ class Engine:
     def __init__(self, root):
         self.root = root
         self.database = Database(root / "sampan.db")
-        self.content = LocalContentStore(root / "content")
+        self.content = ContentStore(root / "content")
         self.images = ImageStore(self.database, self.content)
-        self.snapshots = OverlaySnapshotter(root / "snapshots", self.database)
+        self.snapshots = Snapshotter(root / "snapshots", self.database)
         self.workers = Workers()
         self.log = EventLog()
         self.events = ImageEvents(self.log)

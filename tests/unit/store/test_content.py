@@ -1,4 +1,4 @@
-"""What every content store must do; each implementation is one parameter."""
+"""The content store shows a blob only when it is whole and has the right digest."""
 
 import threading
 
@@ -6,12 +6,12 @@ import pytest
 
 from sampan.errors import DataLoss, InvalidArgument, NotFound
 from sampan.oci.digest import sha256_of
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 
 
-@pytest.fixture(params=[LocalContentStore])
-def content(request, tmp_path):
-    return request.param(tmp_path / "content")
+@pytest.fixture
+def content(tmp_path):
+    return ContentStore(tmp_path / "content")
 
 
 def test_what_is_put_can_be_read_by_its_digest(content):

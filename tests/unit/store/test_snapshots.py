@@ -1,5 +1,5 @@
 # ruff: noqa: PTH208 - names are what is compared
-"""What every snapshotter must do; each implementation is one parameter."""
+"""Stages, layers and active snapshots, without mounting them."""
 
 import os
 import shutil
@@ -8,23 +8,14 @@ import pytest
 
 from sampan.errors import AlreadyExists, Conflict, NotFound
 from sampan.oci.digest import sha256_of
-from sampan.store.metadata import Database
-from sampan.store.snapshots import StagedLayer, Usage
-from sampan.store.snapshotter_overlay import OverlaySnapshotter
+from sampan.store.snapshots import Snapshotter, StagedLayer, Usage
 
 ONE, TWO, THREE = (sha256_of(text) for text in (b"1", b"2", b"3"))
 
 
 @pytest.fixture
-def database(tmp_path):
-    found = Database(tmp_path / "db")
-    yield found
-    found.close()
-
-
-@pytest.fixture(params=[OverlaySnapshotter])
-def snapshotter(request, tmp_path, database):
-    return request.param(tmp_path / "snapshots", database)
+def snapshotter(tmp_path, database):
+    return Snapshotter(tmp_path / "snapshots", database)
 
 
 def layer(snapshotter, name, parent=None, files=("f",)):
