@@ -1,1 +1,1 @@
-"""What a machine needs to run an engine, a hub and a swarm: found out, explained, installed."""
+"""Check that a machine can run an engine, a hub and a swarm, and install the service."""

@@ -1,7 +1,8 @@
-"""Control groups in an inspection: which version, and whether limits can be set.
+"""Check the machine's control groups: their version, and whether limits can be set.
 
 Version 1 needs its hierarchies mounted (below /sys/fs/cgroup), version 2 its controllers. On a
-mixture the engine mounts what version 2 still holds, so that isn't a lack.
+machine with both, the engine mounts the controllers that version 2 still holds as version 1, so
+they aren't missing.
 """
 
 from sampan.linux.cgroups import CgroupLayout, Version
@@ -18,28 +19,27 @@ _CONTROLLERS = (
 _KEPT_ON_V1 = ("devices", "freezer")  # version 2 has these without a controller
 
 
-def cgroup_findings(layout: CgroupLayout) -> list[Finding]:
-    return [_hierarchies(layout), _limits(layout)]
+def check_cgroups(layout: CgroupLayout) -> list[Finding]:
+    return [_check_hierarchies(layout), _check_limits(layout)]
 
 
-def _hierarchies(layout: CgroupLayout) -> Finding:
-    mounted = layout.version is not Version.V2 or layout.unified is not None
+def _check_hierarchies(layout: CgroupLayout) -> Finding:
+    mounted, lacking = True, []
     if layout.version is Version.V2:
         mounted = bool(layout.unified and (layout.unified / "cgroup.controllers").exists())
-        lacking: list[str] = []
     else:
-        lacking = [name for name in _KEPT_ON_V1 if not _has(layout, name, name)]
+        lacking = [name for name in _KEPT_ON_V1 if not _has_controller(layout, name, name)]
     whole = mounted and not lacking
     return Finding(
         name="cgroups",
         status=Status.OK if whole else Status.MISSING,
-        found=_found(layout, lacking) if mounted else "not mounted",
+        found=_describe_layout(layout, lacking) if mounted else "not mounted",
         why="limits, counting, pausing, devices",
         remedy="" if whole else "mount /sys/fs/cgroup (the packages systemd, cgroupfs-mount do)",
     )
 
 
-def _found(layout: CgroupLayout, lacking: list[str]) -> str:
+def _describe_layout(layout: CgroupLayout, lacking: list[str]) -> str:
     said = {"v1": "version 1", "v2": "version 2", "hybrid": "versions 1 and 2"}[layout.version]
     moved = layout.on_unified()
     if lacking:
@@ -47,8 +47,8 @@ def _found(layout: CgroupLayout, lacking: list[str]) -> str:
     return f"{said}; the engine moves {' '.join(moved)} to version 1" if moved else said
 
 
-def _limits(layout: CgroupLayout) -> Finding:
-    absent = [entry for entry in _CONTROLLERS if not _has(layout, *entry[:2])]
+def _check_limits(layout: CgroupLayout) -> Finding:
+    absent = [entry for entry in _CONTROLLERS if not _has_controller(layout, *entry[:2])]
     names = [two if layout.version is Version.V2 else one for one, two, _ in absent]
     return Finding(
         name="limits",
@@ -59,7 +59,8 @@ def _limits(layout: CgroupLayout) -> Finding:
     )
 
 
-def _has(layout: CgroupLayout, one: str, two: str) -> bool:
+def _has_controller(layout: CgroupLayout, one: str, two: str) -> bool:
+    """Return whether a controller is usable, given its names in versions 1 and 2."""
     name = two if layout.version is Version.V2 else one
     try:
         return layout.has(name) or two in layout.on_unified()

@@ -1,9 +1,9 @@
-"""What an inspection says: one finding for each thing that is looked at.
+"""The results of `sampan setup`: one finding for each thing that is checked.
 
-ok        there, and (where that could be done) tried
-missing   not there, and without it no engine runs
-optional  not there; what `why` names doesn't work
-unknown   needed, but it couldn't be found out (no root, no kernel configuration to read)
+ok        present, and tried where that is possible
+missing   absent, and no engine runs without it
+optional  absent; the feature that `why` names doesn't work
+unknown   needed, but couldn't be checked (no root, no kernel configuration to read)
 """
 
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ class Status(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """`found` is what is there, `remedy` a command or a sentence where something lacks."""
+    """One checked thing: `found` describes its state, `why` its purpose, `remedy` the fix."""
 
     name: str
     status: Status
@@ -33,15 +33,15 @@ class Finding:
     need: Need | None = None  # that a package can satisfy
 
 
-def lacking(*, required: bool) -> Status:
+def rate_absence(*, required: bool) -> Status:
     return Status.MISSING if required else Status.OPTIONAL
 
 
 def would_run(findings: Sequence[Finding]) -> bool:
-    """Whether an engine would run here, as far as this can be known."""
+    """Return whether an engine would run here: nothing needed is missing or unknown."""
     return all(finding.status in {Status.OK, Status.OPTIONAL} for finding in findings)
 
 
 def needs_of(findings: Sequence[Finding], *statuses: Status) -> list[Need]:
-    """What packages can give to those of `statuses`."""
+    """Return the installable programs and libraries of the findings with these statuses."""
     return [each.need for each in findings if each.need is not None and each.status in statuses]

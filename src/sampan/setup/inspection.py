@@ -1,10 +1,9 @@
-"""The whole inspection: what a machine has and lacks for an engine, a hub and a swarm.
+"""Run all checks of `sampan setup` for an engine, a hub and a swarm.
 
-It changes nothing: what is tried is tried by a process of its own, in namespaces that end with it.
+The checks change nothing: features are tried by a separate process, in namespaces that end with it.
 """
 
 import os
-import subprocess
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,7 +17,7 @@ from sampan.setup.findings import Finding, Status
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where the engine would be."""
+    """The data root, socket address and default bridge that the engine would use."""
 
     data_root: Path
     address: str
@@ -26,32 +25,27 @@ class Place:
 
 
 def inspect(place: Place, family: str) -> list[Finding]:
+    """Check this machine. `family` is its package manager, for the commands in remedies."""
     layout = CgroupLayout.detect()
-    asked_runtime = needs.RUNTIME.find()
     # what version 2 still holds bars crun until the engine has moved it
-    runtime = "" if layout.on_unified() else asked_runtime
-    answers = _trial(place.data_root, runtime)
+    runtime = "" if layout.on_unified() else needs.RUNTIME.find()
+    answers = (
+        {}
+        if os.geteuid()
+        else kernel.run_trial(machine.find_existing_folder(place.data_root), runtime)
+    )
     return [
-        *machine.machine_findings(),
-        *kernel.kernel_findings(answers),
-        *cgroups.cgroup_findings(layout),
-        *programs.program_findings(family),
-        *([_container(runtime, answers)] if "container" in answers else []),
-        machine.disk_finding(place.data_root, _file_system(place.data_root), answers),
-        *neighbours.neighbour_findings(place.address, place.bridge),
+        *machine.check_machine(),
+        *kernel.check_features(answers),
+        *cgroups.check_cgroups(layout),
+        *programs.check_programs(family),
+        *([_report_container(runtime, answers)] if "container" in answers else []),
+        machine.check_disk(place.data_root, _read_file_system_type(place.data_root), answers),
+        *neighbours.check_neighbours(place.address, place.bridge),
     ]
 
 
-def _trial(data_root: Path, runtime: str) -> dict[str, str]:
-    if os.geteuid():
-        return {}
-    try:
-        return kernel.try_out(machine.existing_folder(data_root), runtime)
-    except (OSError, subprocess.TimeoutExpired):
-        return {}
-
-
-def _container(runtime: str, answers: Mapping[str, str]) -> Finding:
+def _report_container(runtime: str, answers: Mapping[str, str]) -> Finding:
     said = answers["container"]
     return Finding(
         name="a container",
@@ -61,8 +55,8 @@ def _container(runtime: str, answers: Mapping[str, str]) -> Finding:
     )
 
 
-def _file_system(data_root: Path) -> str:
-    point = mount_of(machine.existing_folder(data_root)).point
+def _read_file_system_type(data_root: Path) -> str:
+    point = mount_of(machine.find_existing_folder(data_root)).point
     rows = Path("/proc/self/mountinfo").read_text().splitlines()
     kinds = [row.partition(" - ")[2].split()[0] for row in rows if row.split()[4] == point]
     return kinds[-1] if kinds else ""

@@ -1,8 +1,8 @@
-"""The kernel's part of an inspection: features, tried where that can be done, else read up.
+"""Check the kernel's features.
 
-With root a process tries each feature (`trial`); without, and where a trial tells nothing, the
-kernel's configuration answers (/proc/config.gz or /boot/config-RELEASE): built in or a module is
-`ok`, though a module may still not be installed.
+As root, a process tries each feature (`trial`). Otherwise the kernel's configuration is read
+(/proc/config.gz or /boot/config-RELEASE): a feature that is built in or a module is `ok`, though
+the module may not be installed.
 """
 
 import gzip
@@ -16,16 +16,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from sampan.setup.findings import Finding, Status, lacking
+from sampan.setup.findings import Finding, Status, rate_absence
 
 _TRIAL_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
 class Feature:
-    """`key` is the trial's name, `options` the kernel's CONFIG_ names.
+    """A feature of the kernel. `key` is its name in the trial, `options` are its CONFIG_ names.
 
-    Without options it is in every kernel that is young enough, which is a finding of its own.
+    A feature without options is in every kernel that is recent enough.
     """
 
     key: str
@@ -62,25 +62,28 @@ FEATURES = (
 )
 
 
-def try_out(folder: Path, runtime: str) -> dict[str, str]:
-    """The trial's answers; empty if it couldn't be made. Leaves nothing in `folder`."""
-    with tempfile.TemporaryDirectory(prefix=".sampan-setup-", dir=folder) as place:
-        done = subprocess.run(
-            [sys.executable, "-P", "-m", "sampan.setup.trial", place, *filter(None, [runtime])],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            timeout=_TRIAL_S,
-            check=False,
-        )
+def run_trial(folder: Path, runtime: str) -> dict[str, str]:
+    """Try the features in a separate process, and return each one's error ("" if it works).
+
+    Returns nothing if the trial itself fails. Leaves nothing in `folder`.
+    """
     try:
+        with tempfile.TemporaryDirectory(prefix=".sampan-setup-", dir=folder) as place:
+            done = subprocess.run(
+                [sys.executable, "-P", "-m", "sampan.setup.trial", place, *filter(None, [runtime])],
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                timeout=_TRIAL_S,
+                check=False,
+            )
         answers: dict[str, str] = json.loads(done.stdout)
-    except ValueError:
+    except (OSError, subprocess.TimeoutExpired, ValueError):
         return {}
     return answers
 
 
-def configuration(release: str = "", root: Path = Path("/")) -> dict[str, str]:
-    """CONFIG_ names with their values (y, m); empty if the kernel doesn't tell."""
+def read_configuration(release: str = "", root: Path = Path("/")) -> dict[str, str]:
+    """Return the kernel's CONFIG_ names with their values (y, m); empty if no file has them."""
     try:
         text = gzip.decompress((root / "proc/config.gz").read_bytes()).decode()
     except OSError:
@@ -92,16 +95,17 @@ def configuration(release: str = "", root: Path = Path("/")) -> dict[str, str]:
     return {key: value for key, equals, value in pairs if equals}
 
 
-def feature_finding(
+def check_feature(
     feature: Feature, answers: Mapping[str, str], options: Mapping[str, str]
 ) -> Finding:
+    """Judge a feature by the trial's `answers`, or else by the kernel's `options`."""
     absent = [name for name in feature.options if name not in options] if options else []
     if feature.key in answers:
         said = answers[feature.key]
-        status = lacking(required=feature.required) if said else Status.OK
+        status = rate_absence(required=feature.required) if said else Status.OK
         found = said or "works"
     elif absent:
-        status, found = lacking(required=feature.required), "not in this kernel"
+        status, found = rate_absence(required=feature.required), "not in this kernel"
     elif not feature.options:
         status, found = Status.OK, "goes by the kernel's version"
     elif options:
@@ -115,11 +119,11 @@ def feature_finding(
         found=found,
         why=feature.why,
         area=feature.area,
-        remedy=_remedy(status, absent),
+        remedy=_suggest_remedy(status, absent),
     )
 
 
-def _remedy(status: Status, absent: list[str]) -> str:
+def _suggest_remedy(status: Status, absent: list[str]) -> str:
     if status is Status.OK:
         return ""
     if absent:
@@ -127,8 +131,8 @@ def _remedy(status: Status, absent: list[str]) -> str:
     return "run as root" if os.geteuid() else ""
 
 
-def kernel_findings(answers: Mapping[str, str]) -> list[Finding]:
-    options = configuration()
+def check_features(answers: Mapping[str, str]) -> list[Finding]:
+    options = read_configuration()
     if answers.get("overlay") and "\toverlay\n" in Path("/proc/filesystems").read_text():
         answers = {**answers, "overlay": ""}  # the kernel has it: it's the disk that hasn't
-    return [feature_finding(feature, answers, options) for feature in FEATURES]
+    return [check_feature(feature, answers, options) for feature in FEATURES]

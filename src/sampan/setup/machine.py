@@ -1,4 +1,4 @@
-"""What else an inspection looks at: the machine itself, the data root's disk, Python."""
+"""Check the kernel's version, Python, privileges, AppArmor, network settings and the disk."""
 
 import os
 import platform
@@ -18,22 +18,22 @@ _OLDEST_KERNEL = (5, 12)  # mount_setattr(2)
 UID_MAP = Path("/proc/self/uid_map")
 
 
-def machine_findings() -> list[Finding]:
+def check_machine() -> list[Finding]:
     return [
-        _kernel(platform.release()),
+        _check_kernel_version(platform.release()),
         Finding(
             name="python",
             status=Status.OK,  # or this line wouldn't be reached
             found=f"{platform.python_version()}, SQLite {sqlite3.sqlite_version}",
             why="Sampan is written in it (3.11 or later)",
         ),
-        privileges(Path("/proc/self/status").read_text(), UID_MAP.read_text()),
-        _apparmor(),
-        *network_settings(),
+        check_privileges(Path("/proc/self/status").read_text(), UID_MAP.read_text()),
+        _check_apparmor(),
+        *_check_network_settings(),
     ]
 
 
-def _kernel(release: str) -> Finding:
+def _check_kernel_version(release: str) -> Finding:
     parts = release.split(".")
     new = tuple(int(part) for part in parts[:2] if part.isdecimal()) >= _OLDEST_KERNEL
     return Finding(
@@ -46,12 +46,12 @@ def _kernel(release: str) -> Finding:
 
 
 def is_machines_root(uid_map: str) -> bool:
-    """Root of a user namespace isn't: of an unprivileged LXC container, say."""
+    """Return whether `uid_map` is the host's, not a user namespace's (unprivileged LXC, say)."""
     return uid_map.split() == ["0", "0", "4294967295"]
 
 
-def privileges(status: str, uid_map: str) -> Finding:
-    """An engine in somebody's container may have less than root's."""
+def check_privileges(status: str, uid_map: str) -> Finding:
+    """Check that root has the capabilities that an engine needs; `status` is /proc/self/status."""
     held = own_capabilities(status)
     name, why = "privileges", "an engine runs as root; containers get no more than it has"
     if os.geteuid():
@@ -74,7 +74,7 @@ def privileges(status: str, uid_map: str) -> Finding:
     )
 
 
-def _apparmor() -> Finding:
+def _check_apparmor() -> Finding:
     on = apparmor.enabled()
     return Finding(
         name="AppArmor",
@@ -84,9 +84,9 @@ def _apparmor() -> Finding:
     )
 
 
-def network_settings() -> list[Finding]:
-    forwarding = _sysctl("net/ipv4/ip_forward")
-    filtered = _sysctl("net/bridge/bridge-nf-call-iptables")
+def _check_network_settings() -> list[Finding]:
+    forwarding = _read_setting("net/ipv4/ip_forward")
+    filtered = _read_setting("net/bridge/bridge-nf-call-iptables")
     return [
         Finding(
             name="ip_forward",
@@ -103,21 +103,22 @@ def network_settings() -> list[Finding]:
     ]
 
 
-def _sysctl(path: str) -> str:
+def _read_setting(path: str) -> str:
     try:
         return read_sysctl(path)
     except OSError:
         return ""
 
 
-def existing_folder(path: Path) -> Path:
-    """The folder itself or the nearest one above it that is there."""
+def find_existing_folder(path: Path) -> Path:
+    """Return `path`, or the nearest folder above it that exists."""
     path = path.absolute()
     return next(each for each in (path, *path.parents) if each.is_dir())
 
 
-def disk_finding(data_root: Path, file_system: str, answers: Mapping[str, str]) -> Finding:
-    free_bytes = shutil.disk_usage(existing_folder(data_root)).free
+def check_disk(data_root: Path, file_system: str, answers: Mapping[str, str]) -> Finding:
+    """Check that the data root's disk has room and, by the trial's `answers`, takes overlays."""
+    free_bytes = shutil.disk_usage(find_existing_folder(data_root)).free
     said = answers.get("overlay", "")
     room = f"{file_system or 'disk'}, {free_bytes / _GIB:.1f} GiB free"
     status, remedy = Status.OK, ""

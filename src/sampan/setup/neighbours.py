@@ -1,4 +1,4 @@
-"""Who else is on the machine: other engines, which may stand beside ours."""
+"""Check for other engines on the machine, and for a free socket and subnet."""
 
 import socket
 from collections.abc import Sequence
@@ -20,18 +20,23 @@ _SOCKETS = {
 _BRIDGES = {"docker0": "dockerd", "podman0": "podman", "cni0": "Kubernetes"}
 
 
-def neighbour_findings(address: str, bridge: str) -> list[Finding]:
-    """`address` is where the engine would listen, `bridge` its default network's."""
-    ours = answers(Path(address.removeprefix("unix://")))
+def check_neighbours(address: str, bridge: str) -> list[Finding]:
+    """Check the engine's socket `address`, other engines, and room for the default `bridge`."""
+    ours = is_listening(Path(address.removeprefix("unix://")))
+    with Netlink() as netlink:
+        claimed = netlink.claimed()
+    listener = f"{address}: {'an engine answers' if ours else 'free'}"
+    others = ", ".join(find_engines()) or "none"
+    beside = "they may run beside this one: nothing is shared"
     return [
-        _socket(address, ours=ours),
-        _engines(),
-        subnets(_claimed(), ours=ours or (_LINKS / bridge).exists()),
+        Finding(name="socket", status=Status.OK, found=listener, why="where clients come in"),
+        Finding(name="other engines", status=Status.OK, found=others, why=beside),
+        check_subnets(claimed, ours=ours or (_LINKS / bridge).exists()),
     ]
 
 
-def answers(path: Path) -> bool:
-    """Whether a server listens at a unix socket."""
+def is_listening(path: Path) -> bool:
+    """Return whether a server listens at a unix socket."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.settimeout(1.0)
         try:
@@ -43,19 +48,13 @@ def answers(path: Path) -> bool:
         return True
 
 
-def _socket(address: str, *, ours: bool) -> Finding:
-    return Finding(
-        name="socket",
-        status=Status.OK,
-        found=f"{address}: {'an engine answers' if ours else 'free'}",
-        why="where clients come in",
-    )
-
-
-def engines(links: Path = _LINKS) -> list[str]:
-    """Other engines that run, or have left a bridge. A link is somebody else in their place: this
-    engine after a take-over, or podman."""
-    found = [name for name, path in _SOCKETS.items() if not path.is_symlink() and answers(path)]
+def find_engines(links: Path = _LINKS) -> list[str]:
+    """Return the other engines that run or have left a bridge. A socket that is a symbolic link
+    doesn't count: it leads to podman, or to this engine after a take-over.
+    """
+    found = [
+        name for name, path in _SOCKETS.items() if not path.is_symlink() and is_listening(path)
+    ]
     found += [
         f"{name} (its bridge {bridge})"
         for bridge, name in _BRIDGES.items()
@@ -64,18 +63,8 @@ def engines(links: Path = _LINKS) -> list[str]:
     return found
 
 
-def _engines() -> Finding:
-    found = engines()
-    return Finding(
-        name="other engines",
-        status=Status.OK,
-        found=", ".join(found) or "none",
-        why="they may run beside this one: nothing is shared",
-    )
-
-
-def subnets(claimed: Sequence[Net], *, ours: bool) -> Finding:
-    """Whether the engine would find addresses for its first network."""
+def check_subnets(claimed: Sequence[Net], *, ours: bool) -> Finding:
+    """Check that a default address pool has a free subnet, unless this engine has one (`ours`)."""
     try:
         found, enough = f"room in {choose_subnet(DEFAULT_ADDRESS_POOLS, claimed)}", True
     except NotFound:
@@ -87,8 +76,3 @@ def subnets(claimed: Sequence[Net], *, ours: bool) -> Finding:
         why="addresses of containers",
         remedy="" if enough else "--bip and --default-address-pool with a free range",
     )
-
-
-def _claimed() -> list[Net]:
-    with Netlink() as netlink:
-        return netlink.claimed()

@@ -1,4 +1,4 @@
-"""Programs and libraries of an inspection: which are there, in which version."""
+"""Check which programs and libraries are installed, and in which versions."""
 
 import ctypes
 import re
@@ -7,7 +7,7 @@ import subprocess
 
 from sampan.lib import needs
 from sampan.lib.needs import Need
-from sampan.setup.findings import Finding, Status, lacking
+from sampan.setup.findings import Finding, Status, rate_absence
 
 _ASK_S = 10.0
 _VERSION = re.compile(r"\d+(?:\.\d+)+")
@@ -16,8 +16,8 @@ _ASKING = {"ssh": "-V", "etcdctl": "version", "etcdutl": "version"}
 OLDEST = {"crun": (1, 8), "runc": (1, 1), "etcd": (3, 4)}
 
 
-def version(path: str) -> str:
-    """What the program says about itself; "" if it says nothing of the kind."""
+def _read_version(path: str) -> str:
+    """Run the program and return its version number; "" if it prints none."""
     program = path.rpartition("/")[2]
     try:
         done = subprocess.run(
@@ -34,23 +34,20 @@ def version(path: str) -> str:
     return found[0] if found else ""
 
 
-def too_old(program: str, said: str) -> bool:
-    if not said:
-        return False
-    numbers = tuple(int(part) for part in said.split("."))
-    return numbers[:2] < OLDEST.get(program, (0, 0))
+def is_too_old(program: str, said: str) -> bool:
+    return bool(said) and tuple(map(int, said.split(".")[:2])) < OLDEST.get(program, (0, 0))
 
 
-def program_findings(family: str) -> list[Finding]:
-    return [_finding(need, family) for need in needs.NEEDS]
+def check_programs(family: str) -> list[Finding]:
+    return [_check_program(need, family) for need in needs.NEEDS]
 
 
-def _finding(need: Need, family: str) -> Finding:
-    there, found = look(need)
+def _check_program(need: Need, family: str) -> Finding:
+    there, found = find_installed(need)
     command = needs.install_command([need], family)
     return Finding(
         name=need.name,
-        status=Status.OK if there else lacking(required=need.required),
+        status=Status.OK if there else rate_absence(required=need.required),
         found=found,
         why=need.why,
         area=need.area,
@@ -59,26 +56,22 @@ def _finding(need: Need, family: str) -> Finding:
     )
 
 
-def look(need: Need) -> tuple[bool, str]:
-    """Whether it is there, and what is found."""
+def find_installed(need: Need) -> tuple[bool, str]:
+    """Return whether a usable version is installed, and a description of what was found."""
     if need is needs.CERTIFICATES:
         count = ssl.create_default_context().cert_store_stats()["x509_ca"]
         return count > 0, f"{count} authorities" if count else "none trusted"
     if need.library:
-        return _load(need.library)
+        try:
+            ctypes.CDLL(need.library)
+        except OSError:
+            return False, "not installed"
+        return True, need.library
     path = need.find()
     if not path:
         return False, "not installed"
-    said, program = version(path), path.rpartition("/")[2]
-    if too_old(program, said):
+    said, program = _read_version(path), path.rpartition("/")[2]
+    if is_too_old(program, said):
         least = ".".join(map(str, OLDEST[program]))
         return False, f"{program} {said}, older than {least}"
     return True, f"{program} {said}".strip()
-
-
-def _load(soname: str) -> tuple[bool, str]:
-    try:
-        ctypes.CDLL(soname)
-    except OSError:
-        return False, "not installed"
-    return True, soname

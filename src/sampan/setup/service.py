@@ -1,15 +1,14 @@
-"""The engine as a service of the machine: systemd's two units, or OpenRC's script.
+"""Install the engine as a service: systemd's two units, or OpenRC's script.
 
     /etc/systemd/system/sampan.service   the daemon, on the socket that systemd hands over
     /etc/systemd/system/sampan.socket    /run/sampan.sock, for root and the group sampan
     /etc/init.d/sampan                   the same for OpenRC; the daemon makes its socket itself
 
-The files come with the package (setup/units) and say /usr/bin/sampan; what is written says the
-program that runs now, wherever it was installed. Writing is idempotent and starts nothing.
+The files come with the package (setup/units) and name /usr/bin/sampan; the written files name the
+running program instead. Writing is idempotent and starts nothing.
 """
 
 import grp
-import os
 import shutil
 import subprocess
 from collections.abc import Sequence
@@ -27,7 +26,7 @@ _COMMAND_S = 300.0  # a slow machine compiles all of the program at its first st
 
 @dataclass(frozen=True, slots=True)
 class Init:
-    """One kind of process 1: its files (name in the package, place, mode), and what enables it."""
+    """An init system: its files (name in the package, place, mode) and the enabling commands."""
 
     name: str
     files: tuple[tuple[str, str, int], ...]
@@ -61,7 +60,10 @@ class NoInit(Unsupported):
 
 
 def detect(root: Path = Path("/")) -> tuple[Init, bool]:
-    """Which one, and whether it runs (it doesn't in a chroot or an image). Raises NoInit."""
+    """Return the machine's init system, and whether it runs (not in a chroot or an image).
+
+    Raises NoInit.
+    """
     if (root / "run/systemd/system").is_dir():
         return SYSTEMD, True
     if (root / "run/openrc").is_dir():
@@ -73,35 +75,35 @@ def detect(root: Path = Path("/")) -> tuple[Init, bool]:
 
 
 def own_command(argument_zero: str, interpreter: str) -> list[str]:
-    """What starts this very program: a name in PATH stays a name that survives upgrades."""
+    """Return the command that starts this program. Links aren't resolved: they outlast upgrades."""
     found = shutil.which(argument_zero)
     if found is None or argument_zero.endswith(".py"):
         return [interpreter, "-m", "sampan.cli"]
     return [str(Path(found).absolute())]
 
 
-def text_of(name: str, command: Sequence[str]) -> str:
-    """A file of the package with `command` in the place of the packaged path."""
+def render_file(name: str, command: Sequence[str]) -> str:
+    """Return a packaged service file, with `command` in the place of /usr/bin/sampan."""
     text = resources.files("sampan.setup").joinpath(f"units/{name}").read_text()
     program, *more = command
     if name.endswith(".openrc"):
         arguments = " ".join([*more, "daemon"])
         text = text.replace('command_args="daemon ', f'command_args="{arguments} ')
         return text.replace(f'"{_PACKAGED}"', f'"{program}"')
-    return text.replace(f"{_PACKAGED} ", " ".join([*map(_quoted, command), ""]))
+    return text.replace(f"{_PACKAGED} ", " ".join([*map(_quote, command), ""]))
 
 
-def _quoted(word: str) -> str:
-    """For ExecStart= (systemd.syntax(7)): quotes where there are blanks, no specifiers."""
+def _quote(word: str) -> str:
+    """Escape a word for systemd's ExecStart= (systemd.syntax(7))."""
     word = word.replace("%", "%%")
     return f'"{word}"' if " " in word else word
 
 
 def write(init: Init, command: Sequence[str], root: Path = Path("/")) -> list[Path]:
-    """The files that were written; those that say the same already are left alone."""
+    """Write the service's files that are missing or differ, and return their paths."""
     written = []
     for name, place, mode in init.files:
-        path, text = root / place, text_of(name, command)
+        path, text = root / place, render_file(name, command)
         if path.exists() and path.read_text() == text:
             continue
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -111,7 +113,7 @@ def write(init: Init, command: Sequence[str], root: Path = Path("/")) -> list[Pa
 
 
 def ensure_group() -> bool:
-    """The group whose members may use the socket; whether it had to be made."""
+    """Create the group whose members may use the socket; return whether it was missing."""
     try:
         grp.getgrnam(GROUP)
     except KeyError:
@@ -122,7 +124,7 @@ def ensure_group() -> bool:
 
 
 def run(command: Sequence[str]) -> None:
-    """Raises Internal with what the command said."""
+    """Run a command. Raises Internal with its output if it fails."""
     try:
         done = subprocess.run(
             command,
@@ -131,7 +133,6 @@ def run(command: Sequence[str]) -> None:
             stderr=subprocess.STDOUT,
             timeout=_COMMAND_S,
             check=False,
-            env=dict(os.environ),
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Internal(f"{' '.join(command)}: {error}") from error

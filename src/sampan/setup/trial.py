@@ -1,11 +1,11 @@
-"""What the kernel can do, tried: a process of its own, in namespaces of its own, then gone.
+"""Try the kernel's features in a separate process with namespaces of its own. Needs root.
 
     python -m sampan.setup.trial FOLDER [RUNTIME]     {"overlay": "", "vxlan": "why it failed", ...}
 
-An empty text means that it works. What is tried are the engine's own calls and rules: its mounts
-below FOLDER (on the data root's file system), its kinds of links, its nftables text, a container of
-the host's own files by RUNTIME. Mounts, links and rules end with the process; FOLDER is the
-caller's to remove. Needs root. (The kernel may load modules for it, as it would for the engine.)
+An empty text means that the feature works. The trial uses the engine's own calls and rules: mounts
+below FOLDER (on the data root's file system), links, nftables rules, and a container of the host's
+files by RUNTIME. Mounts, links and rules end with the process; the caller removes FOLDER. The
+kernel may load modules, as it would for the engine.
 
 The order counts: the mount and network namespaces come first, the filter of system calls last.
 """
@@ -44,7 +44,8 @@ _CONTAINER_S = 20.0
 _MAC = "02:00:00:00:00:01"
 
 
-def unshare() -> None:
+def enter_namespaces() -> None:
+    """Move this process into new mount, network, UTS and IPC namespaces; try a cgroup one."""
     libc.unshare(libc.CLONE_NEWNS | libc.CLONE_NEWNET)
     mounts.make_private(Path("/"))
     for kind in (_CLONE_NEWUTS, _CLONE_NEWIPC):
@@ -59,8 +60,8 @@ def unshare() -> None:
         os.close(first)
 
 
-def mount_calls(folder: Path) -> None:
-    """Read-only binds (mount_setattr, Linux 5.12) and paths that can't escape (openat2, 5.6)."""
+def try_mount_calls(folder: Path) -> None:
+    """Try read-only binds (mount_setattr, Linux 5.12) and confined paths (openat2, 5.6)."""
     source, target = folder / "source", folder / "target"
     source.mkdir()
     target.mkdir()
@@ -77,8 +78,8 @@ def mount_calls(folder: Path) -> None:
         mounts.unmount(target)
 
 
-def overlay(folder: Path) -> None:
-    """A file system on which deleted files stay deleted (needs d_type, whiteouts, attributes)."""
+def try_overlay(folder: Path) -> None:
+    """Mount an overlay and check that deleted files stay deleted (needs d_type and xattrs)."""
     lower, upper, work, merged = (folder / name for name in ("lower", "upper", "work", "merged"))
     for each in (lower, upper, work, merged, lower / "dir"):
         each.mkdir()
@@ -94,25 +95,25 @@ def overlay(folder: Path) -> None:
         mounts.unmount(merged)
 
 
-def bridge(netlink: Netlink) -> None:
+def try_bridge(netlink: Netlink) -> None:
     netlink.execute(rt.set_up(1), rt.create_bridge("trial0", mac=_MAC))
 
 
-def veth(netlink: Netlink) -> None:
+def try_veth(netlink: Netlink) -> None:
     master = netlink.get_link("trial0").index
     netlink.execute(*rt.create_veth_pair("trial1", "trial2"))
     netlink.execute(rt.set_master(netlink.get_link("trial1").index, master))
     netlink.execute(rt.bridge_port("trial1", hairpin=True))
 
 
-def vxlan(netlink: Netlink) -> None:
+def try_vxlan(netlink: Netlink) -> None:
     master = netlink.get_link("trial0").index
     tunnel = rtneigh.Vxlan("trial3", 4097, "127.0.0.1", 4789, master, 1450)
     netlink.execute(rtneigh.create_vxlan(tunnel))
 
 
-def face(kind: str, netlink: Netlink) -> None:
-    """A macvlan, ipvlan or VLAN on an end of the veth pair."""
+def try_interface(kind: str, netlink: Netlink) -> None:
+    """Create and delete a macvlan, ipvlan or VLAN interface on an end of the veth pair."""
     parent = netlink.get_link("trial2").index
     own = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     requests = {
@@ -127,7 +128,7 @@ def face(kind: str, netlink: Netlink) -> None:
         os.close(own)
 
 
-def nat() -> None:
+def try_nat() -> None:
     with Nft() as nft:
         nft.run(table_text(IPV4, _TABLE))
         nft.run(f"add element ip {_TABLE} ports {{ tcp . 80 : 10.0.0.2 . 80 }}\n")
@@ -135,13 +136,14 @@ def nat() -> None:
     write_sysctl("net/ipv4/conf/all/route_localnet", "1")
 
 
-def nat6() -> None:
+def try_nat6() -> None:
     with Nft() as nft:
         nft.run(table_text(IPV6, _TABLE))
     write_sysctl("net/ipv6/conf/all/forwarding", "1")
 
 
-def balancing() -> None:
+def try_balancing() -> None:
+    """Load the nftables rules that spread a swarm's connections over tasks."""
     backends = ("10.0.0.2", "10.0.0.3")
     services = [
         OverlayService(name="served", vip="10.0.0.9", backends=backends),
@@ -153,15 +155,14 @@ def balancing() -> None:
         nft.run(mesh_text("trial0", [port]))
 
 
-def container(folder: Path, runtime: str) -> None:
-    """`true` of the host's own files, by the runtime that the engine would take, with the
-    hierarchies that the engine would mount for it."""
+def try_container(folder: Path, runtime: str) -> None:
+    """Run the host's `true` in a container, after mounting the cgroups that the engine would."""
     HierarchyMounts().complete()
     bundle = folder / "bundle"
     (bundle / "rootfs").mkdir(parents=True)
     libc.mount("/", bundle / "rootfs", "", libc.MS_BIND)
     name = f"sampan-setup-{os.getpid()}"
-    (bundle / "config.json").write_text(json.dumps(_configuration(name)))
+    (bundle / "config.json").write_text(json.dumps(_render_config(name)))
     try:
         done = subprocess.run(
             [runtime, "--root", str(folder / "state"), "run", "--bundle", str(bundle), name],
@@ -179,7 +180,7 @@ def container(folder: Path, runtime: str) -> None:
         raise OSError(errno.EIO, said[-1] if said else f"status {done.returncode}")
 
 
-def _configuration(name: str) -> dict[str, object]:
+def _render_config(name: str) -> dict[str, object]:
     namespaces = ("pid", "mount", "ipc", "uts", "network")
     return {
         "ociVersion": "1.0.0",
@@ -200,12 +201,13 @@ def _configuration(name: str) -> dict[str, object]:
     }
 
 
-def pids() -> None:
-    """For children of this process only."""
+def try_pids() -> None:
+    """Create a pid namespace for the children of this process."""
     libc.unshare(_CLONE_NEWPID)
 
 
-def seccomp() -> None:
+def try_seccomp() -> None:
+    """Install a filter of system calls that allows everything, for good."""
     prctl = ctypes.CDLL(None, use_errno=True).prctl
     code = ctypes.create_string_buffer(_ALLOW_ALL)
 
@@ -217,27 +219,27 @@ def seccomp() -> None:
         raise OSError(ctypes.get_errno(), "the kernel takes no filter")
 
 
-def _steps(folder: Path, runtime: str, netlink: Netlink) -> dict[str, Callable[[], None]]:
+def _list_steps(folder: Path, runtime: str, netlink: Netlink) -> dict[str, Callable[[], None]]:
     return {
-        "mounts": partial(mount_calls, folder),
-        "overlay": partial(overlay, folder),
-        "bridge": partial(bridge, netlink),
-        "veth": partial(veth, netlink),
-        "vxlan": partial(vxlan, netlink),
-        "macvlan": partial(face, "macvlan", netlink),
-        "ipvlan": partial(face, "ipvlan", netlink),
-        "vlan": partial(face, "vlan", netlink),
-        "nat": nat,
-        "nat6": nat6,
-        "balancing": balancing,
-        **({"container": partial(container, folder, runtime)} if runtime else {}),
-        "pids": pids,
-        "seccomp": seccomp,
+        "mounts": partial(try_mount_calls, folder),
+        "overlay": partial(try_overlay, folder),
+        "bridge": partial(try_bridge, netlink),
+        "veth": partial(try_veth, netlink),
+        "vxlan": partial(try_vxlan, netlink),
+        "macvlan": partial(try_interface, "macvlan", netlink),
+        "ipvlan": partial(try_interface, "ipvlan", netlink),
+        "vlan": partial(try_interface, "vlan", netlink),
+        "nat": try_nat,
+        "nat6": try_nat6,
+        "balancing": try_balancing,
+        **({"container": partial(try_container, folder, runtime)} if runtime else {}),
+        "pids": try_pids,
+        "seccomp": try_seccomp,
     }
 
 
 def attempt(step: Callable[[], None]) -> str:
-    """Why it doesn't work; "" if it does."""
+    """Run the step and return why it failed; "" if it works."""
     try:
         step()
     except OSError as error:
@@ -250,11 +252,12 @@ def attempt(step: Callable[[], None]) -> str:
 
 
 def run(folder: Path, runtime: str) -> dict[str, str]:
-    results = {"namespaces": attempt(unshare)}
+    """Try all features, and return each one's error ("" if it works)."""
+    results = {"namespaces": attempt(enter_namespaces)}
     if results["namespaces"]:
         return results  # whatever came next would happen on the machine itself
     with Netlink() as netlink:
-        for name, step in _steps(folder, runtime, netlink).items():
+        for name, step in _list_steps(folder, runtime, netlink).items():
             results[name] = attempt(step)
     return results
 

@@ -1,1 +1,1 @@
-"""Moving what one engine has to another on the same machine: from Docker, and back."""
+"""Move an engine's images, volumes, networks and containers from Docker to Sampan, and back."""

@@ -1,11 +1,13 @@
-"""What to ask an engine for so that it makes again what another one's `inspect` shows. Pure.
+"""Turn one engine's `inspect` answers into the requests that create the same on another. Pure.
 
-Objects are the Engine API's, taken from one engine and handed to the next: nothing of them is
-dropped but what is that engine's own (ids, addresses that nobody asked for).
+Objects of the Engine API are passed on whole, except for what the old engine assigned itself (ids,
+addresses that nobody asked for).
 """
 
 from collections.abc import Mapping, Sequence
 from typing import Any
+
+from sampan.lib.dataclass import dataclass
 
 Json = dict[str, Any]  # an object of the API, passed on as it is
 
@@ -13,8 +15,12 @@ _SHORT = 12
 _PREDEFINED = frozenset({"default", "bridge", "host", "none", "nat", ""})
 
 
-def network_body(network: Json) -> Json:
-    """Of POST /networks/create."""
+def name_container(inspect: Json) -> str:
+    return str(inspect["Name"]).removeprefix("/")
+
+
+def render_network(network: Json) -> Json:
+    """Return the body of POST /networks/create that recreates the network."""
     ipam = network.get("IPAM") or {}
     return {
         "Name": network["Name"],
@@ -38,8 +44,8 @@ def network_body(network: Json) -> Json:
     }
 
 
-def volume_body(volume: Json) -> Json:
-    """Of POST /volumes/create: without a limit of size, which only Docker on XFS knows."""
+def render_volume(volume: Json) -> Json:
+    """Return the body of POST /volumes/create, without `size`, which only Docker on XFS has."""
     options = volume.get("Options") or {}
     return {
         "Name": volume["Name"],
@@ -49,36 +55,37 @@ def volume_body(volume: Json) -> Json:
     }
 
 
-class Names:
-    """Ids of the old engine's containers in references, as the new engine knows them."""
+@dataclass(frozen=True, slots=True)
+class IdTranslation:
+    """The new ids of containers and the names of networks, by the old engine's ids."""
 
-    def __init__(self, containers: Mapping[str, str], networks: Mapping[str, str]) -> None:
-        """New ids of containers by old id; names of networks by old id."""
-        self._containers = containers
-        self._networks = networks
+    containers: Mapping[str, str]
+    networks: Mapping[str, str]
 
-    def mode(self, text: str) -> str:
-        """`container:<id>`, or a network by its id."""
+    def translate_mode(self, text: str) -> str:
+        """Translate a namespace mode: `container:<id>` gets the new id, a network's id its name."""
         kind, colon, name = text.partition(":")
         if kind == "container" and colon:
-            return f"container:{self.container(name)}"
-        return self._networks.get(text, text)
+            return f"container:{self.translate_container(name)}"
+        return self.networks.get(text, text)
 
-    def container(self, text: str) -> str:
-        return self._containers.get(text, text)
+    def translate_container(self, text: str) -> str:
+        return self.containers.get(text, text)
 
 
-def container_body(inspect: Json, image: str, names: Names, *, default_runtime: str = "") -> Json:
-    """Of POST /containers/create; `image` is what the new engine finds it by."""
+def render_container(
+    inspect: Json, image: str, names: IdTranslation, *, default_runtime: str = ""
+) -> Json:
+    """Return the body of POST /containers/create; `image` is the image's name on the new engine."""
     config, host = dict(inspect["Config"]), dict(inspect["HostConfig"])
-    host["NetworkMode"] = mode = names.mode(host.get("NetworkMode") or "default")
-    host["IpcMode"] = names.mode(host.get("IpcMode") or "")
-    host["PidMode"] = names.mode(host.get("PidMode") or "")
+    host["NetworkMode"] = mode = names.translate_mode(host.get("NetworkMode") or "default")
+    host["IpcMode"] = names.translate_mode(host.get("IpcMode") or "")
+    host["PidMode"] = names.translate_mode(host.get("PidMode") or "")
     host["VolumesFrom"] = [
-        ":".join([names.container(text.partition(":")[0]), *text.split(":")[1:]])
+        ":".join([names.translate_container(text.partition(":")[0]), *text.split(":")[1:]])
         for text in host.get("VolumesFrom") or []
     ] or None
-    host["Links"] = [_link(text) for text in host.get("Links") or []] or None
+    host["Links"] = [_convert_link(text) for text in host.get("Links") or []] or None
     if host.get("Runtime") == default_runtime:
         host["Runtime"] = ""
     for key in ("MaskedPaths", "ReadonlyPaths"):
@@ -88,15 +95,15 @@ def container_body(inspect: Json, image: str, names: Names, *, default_runtime: 
     if mode.startswith("container:"):  # the other one's
         config.update(Hostname="", Domainname="", ExposedPorts=None)
         host["PortBindings"] = None
-    endpoints = endpoints_of(inspect, names)
+    endpoints = render_endpoints(inspect, names)
     first = {name: body for name, body in endpoints.items() if name == mode}
     networking = {"EndpointsConfig": first}
     return {**config, "Image": image, "HostConfig": host, "NetworkingConfig": networking}
 
 
 def _keep_volumes(host: Json, mounts: list[Json]) -> None:
-    """Volumes that were made for the container are named now, or it would get new ones."""
-    asked = {_destination(text) for text in host.get("Binds") or []}
+    """Name the container's anonymous volumes in `host`, so that it doesn't get new ones."""
+    asked = {_parse_destination(text) for text in host.get("Binds") or []}
     specs = [dict(spec) for spec in host.get("Mounts") or []]
     by_place = {mount["Destination"]: mount for mount in mounts if mount.get("Type") == "volume"}
     for spec in specs:
@@ -113,25 +120,25 @@ def _keep_volumes(host: Json, mounts: list[Json]) -> None:
     host["Binds"] = [*(host.get("Binds") or []), *binds] or None
 
 
-def _destination(bind: str) -> str:
-    """`source:destination[:options]`."""
+def _parse_destination(bind: str) -> str:
+    """Return the destination of `source:destination[:options]`."""
     parts = bind.split(":")
     return parts[1] if len(parts) > 1 else parts[0]
 
 
-def _link(text: str) -> str:
-    """`/other:/this/alias` of inspect is `other:alias` of a request."""
+def _convert_link(text: str) -> str:
+    """Turn inspect's `/other:/this/alias` into a request's `other:alias`."""
     target, _, alias = text.partition(":")
     return f"{target.removeprefix('/')}:{alias.rpartition('/')[2]}"
 
 
-def endpoints_of(inspect: Json, names: Names) -> dict[str, Json]:
-    """By network: what was asked for, without what was given."""
+def render_endpoints(inspect: Json, names: IdTranslation) -> dict[str, Json]:
+    """Return the container's requested settings by network, without assigned addresses."""
     own = inspect["Id"][:_SHORT]
     found = {}
     for network, endpoint in (inspect["NetworkSettings"].get("Networks") or {}).items():
         aliases = [alias for alias in endpoint.get("Aliases") or [] if alias != own]
-        found[names.mode(network)] = {
+        found[names.translate_mode(network)] = {
             "IPAMConfig": endpoint.get("IPAMConfig") or None,
             "Links": endpoint.get("Links"),
             "Aliases": aliases or None,
@@ -141,37 +148,37 @@ def endpoints_of(inspect: Json, names: Names) -> dict[str, Json]:
     return found
 
 
-def more_endpoints(inspect: Json, names: Names) -> dict[str, Json]:
-    """Those to connect after creation: older engines take only one with it."""
-    mode = names.mode(inspect["HostConfig"].get("NetworkMode") or "default")
+def render_later_endpoints(inspect: Json, names: IdTranslation) -> dict[str, Json]:
+    """Return the networks to connect after creation: older engines take only one with it."""
+    mode = names.translate_mode(inspect["HostConfig"].get("NetworkMode") or "default")
     return {
         name: body
-        for name, body in endpoints_of(inspect, names).items()
+        for name, body in render_endpoints(inspect, names).items()
         if name != mode and not (name in _PREDEFINED and mode in _PREDEFINED)
     }
 
 
-def references(inspect: Json) -> set[str]:
-    """Ids and names of containers that must be there first."""
+def _list_references(inspect: Json) -> set[str]:
+    """Return the ids and names of the containers that must exist before this one."""
     host = inspect["HostConfig"]
     modes = [host.get(key) or "" for key in ("NetworkMode", "IpcMode", "PidMode")]
     found = {mode.partition(":")[2] for mode in modes if mode.startswith("container:")}
     found |= {text.partition(":")[0] for text in host.get("VolumesFrom") or []}
-    return found | {_link(text).partition(":")[0] for text in host.get("Links") or []}
+    return found | {_convert_link(text).partition(":")[0] for text in host.get("Links") or []}
 
 
 def order_by_need(containers: Sequence[Json]) -> list[Json]:
-    """The given order, but those that others refer to come before them."""
+    """Keep the order, but put each container before those that refer to it."""
     by_name = {}
     for one in containers:
-        by_name[one["Id"]] = by_name[one["Name"].removeprefix("/")] = one
+        by_name[one["Id"]] = by_name[name_container(one)] = one
     ordered: dict[str, Json] = {}
     seen: set[str] = set()
     pending = list(reversed(containers))
     while pending:
         one = pending[-1]
         seen.add(one["Id"])
-        needed = [by_name[name] for name in sorted(references(one)) if name in by_name]
+        needed = [by_name[name] for name in sorted(_list_references(one)) if name in by_name]
         if missing := [each for each in needed if each["Id"] not in seen]:
             pending += missing
             continue
@@ -180,12 +187,13 @@ def order_by_need(containers: Sequence[Json]) -> list[Json]:
 
 
 def order_to_start(containers: Sequence[Json]) -> list[Json]:
-    """As they were started; but those first that ask for an address of their own, or it may have
-    been given to another."""
+    """Order containers as they were started, but those with fixed addresses first, so that no other
+    container gets such an address.
+    """
 
-    def moment(one: Json) -> tuple[bool, str]:
+    def rank(one: Json) -> tuple[bool, str]:
         networks = (one["NetworkSettings"].get("Networks") or {}).values()
         fixed = any((each.get("IPAMConfig") or {}).get("IPv4Address") for each in networks)
         return not fixed, one["State"].get("StartedAt") or ""
 
-    return order_by_need(sorted(containers, key=moment))
+    return order_by_need(sorted(containers, key=rank))

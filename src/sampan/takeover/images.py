@@ -1,14 +1,13 @@
-"""Images on their way from one engine to another, as `save` and `load` carry them."""
+"""Carry images from one engine to another, by `save` and `load`."""
 
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from sampan.client.api import Client
-from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.errors import Internal
-from sampan.takeover.inventory import ImageItem
+from sampan.takeover.inventory import ImageItem, find_object
 from sampan.takeover.mirror import Progress
 
 _LOADED_ID = re.compile(r"Loaded image ID: (sha256:[0-9a-f]{64})")
@@ -17,8 +16,7 @@ _CHUNK = 1 << 20
 
 
 def save_image(client: Client, image: ImageItem, progress: Progress) -> Iterator[bytes]:
-    """The archive, with all its tags; an image without any goes by its id, a lost one as the files
-    of its container."""
+    """Yield the image's archive with all its tags; for a lost image, its container's files."""
     if image.container:
         response = client.call("GET", f"/containers/{image.container}/export")
     else:
@@ -30,7 +28,7 @@ def save_image(client: Client, image: ImageItem, progress: Progress) -> Iterator
 
 
 def keep_image(client: Client, image: ImageItem, path: Path, progress: Progress) -> None:
-    """In a file, for when the engine is off. One that is there is whole."""
+    """Save the image to `path` unless that exists. The file appears only when it is complete."""
     if path.exists():
         return
     part = path.with_suffix(".tar.part")
@@ -40,7 +38,7 @@ def keep_image(client: Client, image: ImageItem, path: Path, progress: Progress)
     part.rename(path)
 
 
-def read_kept(path: Path, progress: Progress) -> Iterator[bytes]:
+def read_archive(path: Path, progress: Progress) -> Iterator[bytes]:
     with path.open("rb") as file:
         while piece := file.read(_CHUNK):
             progress(len(piece))
@@ -48,7 +46,7 @@ def read_kept(path: Path, progress: Progress) -> Iterator[bytes]:
 
 
 def load_image(client: Client, image: ImageItem, archive: Iterable[bytes]) -> str:
-    """The id that the engine gives it: some count the configuration, some the manifest."""
+    """Load the archive and return the image's id, which may differ from the old engine's."""
     lost = bool(image.container)
     response = client.call(
         "POST",
@@ -72,33 +70,27 @@ def load_image(client: Client, image: ImageItem, archive: Iterable[bytes]) -> st
 
 
 def ensure_tags(client: Client, image: ImageItem, identifier: str) -> None:
-    """Names that it got after it had been copied. One that means another image by now stays."""
+    """Give the image `identifier` those of `image`'s tags that the engine doesn't have yet."""
     for name in image.tags:
-        if not _find_id(client, name):
+        if not find_image_id(client, name):
             repository, _, tag = name.rpartition(":")
             client.post(f"/images/{identifier}/tag", [("repo", repository), ("tag", tag)])
 
 
 def find_image(client: Client, image: ImageItem) -> str:
-    """The id of the same image with all its tags; empty if it isn't there."""
-    found = {_find_id(client, name) for name in image.tags or [image.id]}
+    """Return the id that all of the image's tags lead to; "" if there is no such image."""
+    found = {find_image_id(client, name) for name in image.tags or [image.id]}
     return found.pop() if len(found) == 1 else ""
 
 
-def has_image(client: Client, identifier: str) -> bool:
-    return bool(_find_id(client, identifier))
-
-
-def _find_id(client: Client, name: str) -> str:
-    try:
-        return str(client.get(f"/images/{quote(name, '/:@')}/json")["Id"])
-    except EngineError as error:
-        if error.status != 404:
-            raise
-        return ""
+def find_image_id(client: Client, name: str) -> str:
+    """Return the id of the image with this name or id; "" if the engine has none."""
+    found = find_object(client, f"/images/{quote(name, '/:@')}/json")
+    return found["Id"] if found else ""
 
 
 def name_image(image: ImageItem) -> str:
+    """Return a name of the image for messages: its first tag, or its short id."""
     if image.tags:
         return image.tags[0]
     short = image.id.removeprefix("sha256:")[:12]

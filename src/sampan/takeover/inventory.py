@@ -1,8 +1,8 @@
-"""What an engine has, as its API tells it, and why some of it stays where it is."""
+"""List an engine's objects through its API, and say why some of them can't move."""
 
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from ipaddress import ip_network
-from typing import Any
 
 import msgspec
 
@@ -19,8 +19,9 @@ _DRIVERS = frozenset({"bridge", "macvlan", "ipvlan"})
 
 
 class ImageItem(msgspec.Struct, frozen=True):
-    """`tags` is empty for one that only a container names. `container` has its files when the
-    engine has lost it: Docker 29 does when its last tag means another one."""
+    """An image to move. `tags` is empty if only a container refers to it. `container` has its files
+    if the engine has lost the image, as Docker 29 does when the last tag moves to another.
+    """
 
     id: str
     tags: list[str]
@@ -29,9 +30,12 @@ class ImageItem(msgspec.Struct, frozen=True):
 
 
 class Inventory(msgspec.Struct, frozen=True, kw_only=True):
-    """Networks, volumes and containers are the API's objects; `sizes` are those of volumes' data
-    and containers' changes, by name and id. `ids`: its files have the owners that this machine has
-    for those of that user namespace. `by_systemd`: so its control groups are made."""
+    """An engine's objects; networks, volumes and containers are as the API shows them.
+
+    `sizes` has the bytes of volumes (by name) and of containers' changes (by id). `ids` is the
+    mapping by which `userns-remap` has shifted the owners of its files. `by_systemd` says that
+    systemd makes its control groups.
+    """
 
     images: list[ImageItem]
     networks: list[Json]
@@ -47,10 +51,29 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
         return [one for one in self.containers if one["State"].get("Running")]
 
 
+def find_object(client: Client, path: str) -> Json | None:
+    """Return the engine's answer to GET `path`, or None if the object doesn't exist."""
+    with ignore_statuses(404):
+        found: Json = client.get(path)
+        return found
+    return None
+
+
+@contextmanager
+def ignore_statuses(*statuses: int) -> Iterator[None]:
+    """Suppress the engine's errors that have one of these HTTP statuses."""
+    try:
+        yield
+    except EngineError as error:
+        if error.status not in statuses:
+            raise
+
+
 def read_inventory(client: Client) -> Inventory:
-    """Raises EngineError and Unavailable."""
+    """Ask the engine for all its objects. Raises EngineError and Unavailable."""
     usage = client.get("/system/df")
-    containers = list(_inspect_all(client))
+    listed = client.get("/containers/json", [("all", "1")])
+    containers = [client.get(f"/containers/{quote(one['Id'])}/json") for one in listed]
     used = {one["Image"] for one in containers}
     sizes = {one["Id"]: one.get("SizeRw") or 0 for one in usage.get("Containers") or []}
     for volume in usage.get("Volumes") or []:
@@ -75,8 +98,11 @@ def read_inventory(client: Client) -> Inventory:
 
 
 def find_shift(info: Json) -> IdMap | None:
-    """dockerd with `userns-remap` keeps its data in a folder named after its containers' root, and
-    with the machine's owners; this engine's have the containers'."""
+    """Return the mapping of file owners if `info` is of a dockerd with `userns-remap`.
+
+    Such a dockerd names its data folder after the containers' root and stores files with the host's
+    ids; Sampan stores them with the containers' ids.
+    """
     if "name=userns" not in (info.get("SecurityOptions") or ()):
         return None
     uid, dot, gid = info["DockerRootDir"].rpartition("/")[2].partition(".")
@@ -88,27 +114,20 @@ def find_shift(info: Json) -> IdMap | None:
 def _find_unlisted(
     client: Client, containers: Sequence[Json], listed: set[str]
 ) -> Iterator[ImageItem]:
-    """Images of containers that no list shows: those below others, and lost ones."""
+    """Yield the containers' images that `listed` lacks (parents, lost ones), and add them to it."""
     for one in containers:
         identifier = one["Image"]
         if identifier in listed or why_container_stays(one):
             continue
         listed.add(identifier)
-        try:
-            yield ImageItem(identifier, [], client.get(f"/images/{identifier}/json")["Size"])
-        except EngineError as error:
-            if error.status != 404:
-                raise
+        if image := find_object(client, f"/images/{identifier}/json"):
+            yield ImageItem(identifier, [], image["Size"])
+        else:
             yield ImageItem(identifier, [], 0, one["Id"])
 
 
-def _inspect_all(client: Client) -> Iterator[Json]:
-    for one in client.get("/containers/json", [("all", "1")]):
-        yield client.get(f"/containers/{quote(one['Id'])}/json")
-
-
 def find_bip(networks: Sequence[Json]) -> str:
-    """Address and prefix of the default bridge: containers know the host by it."""
+    """Return the IPv4 address and prefix length of the default bridge; "" if there is none."""
     for network in networks:
         if network["Name"] == "bridge":
             for pool in (network.get("IPAM") or {}).get("Config") or []:
@@ -119,7 +138,7 @@ def find_bip(networks: Sequence[Json]) -> str:
 
 
 def why_network_stays(network: Json) -> str:
-    """Empty for one that moves."""
+    """Return why the network can't move; "" if it can."""
     if network["Name"] in PREDEFINED:
         return "every engine has its own"
     if network.get("Scope") == "swarm":
@@ -130,10 +149,12 @@ def why_network_stays(network: Json) -> str:
 
 
 def why_volume_stays(volume: Json) -> str:
+    """Return why the volume can't move; "" if it can."""
     return "" if volume["Driver"] == "local" else f"no driver {volume['Driver']}"
 
 
 def why_container_stays(container: Json) -> str:
+    """Return why the container can't move; "" if it can."""
     if _SWARM_TASK in (container["Config"].get("Labels") or {}):
         return "it is a task of a swarm"
     if container["HostConfig"].get("AutoRemove"):
@@ -142,7 +163,7 @@ def why_container_stays(container: Json) -> str:
 
 
 def has_own_folder(volume: Json) -> bool:
-    """Not for one that is mounted from elsewhere (NFS, a device, another folder): that stays where
-    it is, and both engines mount it."""
-    options: dict[str, Any] = volume.get("Options") or {}
-    return not options.get("device")
+    """Return whether the engine stores the volume's files, rather than mounting them from NFS, a
+    device or another folder.
+    """
+    return not (volume.get("Options") or {}).get("device")

@@ -36,10 +36,13 @@ class Stage(StrEnum):
     RETURNED = "returned"
 
 
-class Journal(msgspec.Struct, kw_only=True):
-    """Pairs are (Docker's, ours): ids of images and containers. `volumes` are those made by the
-    take-over, and whether all their data is there. `filled` are the containers, by the id where
-    they are made, that have their own changes. `old` is what the engine had that was stopped."""
+class TakeOverJournal(msgspec.Struct, kw_only=True):
+    """The progress of a take-over. `images` and `containers` map Docker's ids to ours.
+
+    `volumes` has the volumes that the take-over made, and whether all their data is there. `filled`
+    has the new containers that got their predecessors' changed files. `old` is the inventory of the
+    engine that was stopped last.
+    """
 
     stage: Stage = Stage.PREPARING
     images: dict[str, str] = {}
@@ -56,6 +59,12 @@ class Journal(msgspec.Struct, kw_only=True):
     unmoved: list[str] = []  # on the way back: Docker's, that ran there and never here
     settings: dict[str, str] = {}  # files written for this engine, with their text
 
+    @property
+    def source(self) -> Inventory:
+        """Return the inventory of the engine that was stopped last; there must be one."""
+        assert self.old is not None
+        return self.old
+
 
 class TakeOverRuns(Conflict):
     def __init__(self) -> None:
@@ -71,11 +80,12 @@ class NoRoom(Unavailable):
 
 
 def is_full(error: OSError) -> bool:
+    """Return whether the error means a full disk or quota."""
     return error.errno in {errno.ENOSPC, errno.EDQUOT}
 
 
 class JournalFile:
-    """`data` is changed in place and saved by `save`."""
+    """The journal on disk: change `data` in place, then call `save`."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -84,17 +94,17 @@ class JournalFile:
 
     @classmethod
     def below(cls, data_root: str) -> Self:
+        """Open the journal of the engine with this data root."""
         return cls(Path(data_root) / FOLDER)
 
-    def _read(self) -> Journal:
+    def _read(self) -> TakeOverJournal:
         try:
-            return msgspec.json.decode(self._path.read_bytes(), type=Journal)
+            return msgspec.json.decode(self._path.read_bytes(), type=TakeOverJournal)
         except FileNotFoundError:
-            return Journal()
+            return TakeOverJournal()
 
     def lock(self) -> None:
-        """Until this process ends; what another one has noted meanwhile is read. Raises
-        TakeOverRuns."""
+        """Lock the journal until this process ends, and read it again. Raises TakeOverRuns."""
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         held = os.open(self.folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
@@ -105,7 +115,7 @@ class JournalFile:
         self.data = self._read()
 
     def save(self) -> None:
-        """Raises NoRoom."""
+        """Write the journal atomically. Raises NoRoom."""
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
             write_atomic(self._path, msgspec.json.encode(self.data))
@@ -115,8 +125,8 @@ class JournalFile:
             raise NoRoom(self.folder) from error
 
     def renew(self) -> None:
-        """After a return: what was brought once is old."""
-        self.data = Journal(
+        """Start a new take-over after a move back: keep images, and copy all volumes again."""
+        self.data = TakeOverJournal(
             images=self.data.images,
             volumes=dict.fromkeys(self.data.volumes, False),
             networks=self.data.networks,
@@ -124,14 +134,15 @@ class JournalFile:
         self.save()
 
     def forget_copies(self) -> None:
-        """Docker runs on: what was whole may be old by now, unless it is in use here."""
+        """Mark copied files as outdated since Docker ran on, unless containers here use them."""
         if self.data.started or self.data.arrived:
             return
         self.data.volumes = dict.fromkeys(self.data.volumes, False)
         self.data.filled = []
         self.clear_archives()
 
-    def archive(self, identifier: str) -> Path:
+    def locate_archive(self, identifier: str) -> Path:
+        """Return the path of the archive that holds an image or a container's changes."""
         return self.folder / f"{identifier.removeprefix('sha256:')}.tar"
 
     def clear_archives(self) -> None:

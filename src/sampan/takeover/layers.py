@@ -1,9 +1,9 @@
-"""What a container has changed in its own file system, brought to its successor.
+"""Copy a container's changed files and logs to its successor.
 
-Both engines keep it in the upper directory of an overlay mount, so it's copied as it is, deletions
-included. Docker on containerd's store doesn't say its directory: it is found by the mount that is
-there while the engine exports the container. Failing that, the API tells which paths have changed,
-and `export` has them.
+Both engines keep the changes in the upper directory of an overlay mount, which is copied as it is,
+deletions included. Docker on containerd's store doesn't name that directory: it is found by the
+mount that exists while the engine exports the container. Failing that, the API lists the changed
+paths, and `export` has their content.
 """
 
 import os
@@ -24,22 +24,24 @@ from sampan.runtime.placeholders import placeholders
 from sampan.store.entry_owners import Translation, to_machine
 from sampan.store.extractor import Extractor
 from sampan.takeover.bodies import Json
-from sampan.takeover.mirror import AS_IT_IS, Mirror, Progress, remove_entry
+from sampan.takeover.mirror import AS_IT_IS, Progress, TreeCopy, remove_entry
 from sampan.takeover.processes import find_server
 
 _DELETED = 2  # Kind of GET /containers/{id}/changes
 _WHITEOUT = ".wh."
 
 
-def upper_of(container: Json) -> Path | None:
-    """Where it keeps its changes, if it says so."""
+def read_upper_path(container: Json) -> Path | None:
+    """Return the container's upper directory, if its `inspect` answer names it."""
     data = (container.get("GraphDriver") or {}).get("Data") or {}
     return Path(data["UpperDir"]) if data.get("UpperDir") else None
 
 
 def find_upper(client: Client, container: Json) -> Path | None:
-    """Also where its engine doesn't say it. The container doesn't run."""
-    if known := upper_of(container):
+    """Return a stopped container's upper directory; starts an export if that's needed to find
+    it.
+    """
+    if known := read_upper_path(container):
         return known
     exported = client.call("GET", f"/containers/{quote(container['Id'])}/export")
     try:
@@ -50,7 +52,7 @@ def find_upper(client: Client, container: Json) -> Path | None:
 
 
 def read_upper(mounts: str, identifier: str) -> Path | None:
-    """The upper directory of what is mounted at a place of that name; `mounts` is a mountinfo."""
+    """Return the upper directory of the overlay named `identifier` in the mountinfo `mounts`."""
     found = re.search(
         rf"^(?:\S+ ){{4}}\S*/{identifier} .* - overlay \S+ (?:\S*,)?upperdir=([^,\s]+)",
         mounts,
@@ -65,31 +67,26 @@ def read_upper(mounts: str, identifier: str) -> Path | None:
 def copy_upper(
     container: Json, target: Path, progress: Progress, translation: Translation = AS_IT_IS
 ) -> None:
-    """Without the mount points that this engine makes there and Docker in a layer of their own."""
+    """Copy the container's upper directory, without the mount points that the engine made there."""
     data = container["GraphDriver"]["Data"]
     source = Path(data["UpperDir"])
-    Mirror(source, target, progress, translation).run()
+    TreeCopy(source, target, progress, translation).run()
     if lowers := data.get("LowerDir"):
-        _drop(target, placeholders(source, [Path(lower) for lower in lowers.split(":")]))
+        _remove_paths(target, placeholders(source, [Path(lower) for lower in lowers.split(":")]))
 
 
-def _drop(target: Path, paths: Iterable[str]) -> None:
-    flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
-    top = os.open(target, flags)
-    try:
-        for path in sorted(paths, key=len, reverse=True):  # what is in a folder goes before it
-            parent, _, name = path.rpartition("/")
-            folder = open_beneath(top, parent or ".", flags)
-            try:
-                remove_entry(folder, name)
-            finally:
-                os.close(folder)
-    finally:
-        os.close(top)
+def _remove_paths(target: Path, paths: Iterable[str]) -> None:
+    for path in sorted(paths, key=len, reverse=True):  # a folder's content goes first
+        parent, _, name = path.rpartition("/")
+        folder = open_beneath(target, parent or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            remove_entry(folder, name)
+        finally:
+            os.close(folder)
 
 
 def keep_changes(client: Client, container: Json, path: Path) -> None:
-    """The changes as a layer's archive, made while the engine still answers."""
+    """Save the container's changed files as a layer's archive at `path`, unless that exists."""
     if path.exists():
         return
     name = quote(container["Id"])
@@ -116,7 +113,7 @@ def _copy_members(pieces: Iterator[bytes], out: tarfile.TarFile, wanted: set[str
 
 
 def apply_changes(path: Path, target: Path, ids: IdMap | None = None) -> None:
-    """A kept archive into an upper directory; `ids` as in Inventory."""
+    """Unpack such an archive into an upper directory, with owners shifted by `ids`."""
     change = to_machine(ids) if ids else None
     with path.open("rb") as file, Extractor(target, layer=True) as extractor:
         reader = TarReader(file)
@@ -126,8 +123,7 @@ def apply_changes(path: Path, target: Path, ids: IdMap | None = None) -> None:
 
 
 def copy_logs(source: Json, home: Path) -> None:
-    """What `logs` shows, rotated files included: both engines write Docker's json-file format, and
-    name the files by the container's id, as its `home` is named."""
+    """Copy a container's json-file logs, rotated ones too, into its successor's folder `home`."""
     old = Path(source.get("LogPath") or "/")
     if source["HostConfig"]["LogConfig"]["Type"] == "json-file" and home.is_dir():
         for path in old.parent.glob(f"{source['Id']}-json.log*"):

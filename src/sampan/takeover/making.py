@@ -1,7 +1,7 @@
-"""Making on one engine what another one had: networks, volumes, containers; and starting them.
+"""Create and start on one engine the networks, volumes and containers that another one had.
 
-Each step looks into the journal first and notes what it has done, so it can be repeated. What fails
-for one object is told and doesn't keep the others.
+Each step reads the journal first and notes what it has done, so it can be repeated. A failure of
+one object is reported and doesn't stop the others.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -16,17 +16,21 @@ from sampan.client.exchange import quote
 from sampan.errors import Conflict
 from sampan.takeover import layers
 from sampan.takeover.bodies import (
+    IdTranslation,
     Json,
-    Names,
-    container_body,
-    more_endpoints,
-    network_body,
+    name_container,
     order_by_need,
     order_to_start,
-    volume_body,
+    render_container,
+    render_later_endpoints,
+    render_network,
+    render_volume,
 )
+from sampan.takeover.containers import remove_container
+from sampan.takeover.images import find_image_id
 from sampan.takeover.inventory import (
     Inventory,
+    find_object,
     find_shift,
     has_own_folder,
     why_container_stays,
@@ -34,34 +38,35 @@ from sampan.takeover.inventory import (
     why_volume_stays,
 )
 from sampan.takeover.journal import JournalFile, NoRoom, is_full
-from sampan.takeover.mirror import Mirror, Progress, translate_owners
+from sampan.takeover.mirror import Progress, TreeCopy, translate_owners
 
 
-class NameTaken(Conflict):
+class SuccessorNameTaken(Conflict):
     def __init__(self) -> None:
         super().__init__("another container has this name there: rename one, then run this again")
 
 
-class Reporter(Protocol):
-    """What the user sees."""
+class MoveReporter(Protocol):
+    """The progress display of a take-over."""
 
     def begin(self, what: str, total: int) -> Progress:
-        """A bar of so many bytes."""
+        """Start a progress bar of `total` bytes, and return the function that advances it."""
 
     def say(self, text: str) -> None:
-        """A line that stays."""
+        """Print a line."""
 
 
 class Maker:
-    """Fills `client`'s engine with what `old` lists. `made` maps the old ids of containers to the
-    new ones, `images` those of images; both grow."""
+    """Creates the objects of `old` on `client`'s engine. `made` and `images` map the old ids of
+    containers and images to the new ones; new containers are added to `made`.
+    """
 
     def __init__(
         self,
         client: Client,
         old: Inventory,
         journal: JournalFile,
-        report: Reporter,
+        report: MoveReporter,
         *,
         made: dict[str, str],
         images: Mapping[str, str],
@@ -76,17 +81,14 @@ class Maker:
         self._ids = find_shift(info)
         self._translation = translate_owners(old.ids, self._ids)
         self._homes = Path(info["DockerRootDir"]) / "containers"
-        self._networks = {each["Id"]: str(each["Name"]) for each in old.networks}
+        self._names = IdTranslation(made, {each["Id"]: each["Name"] for each in old.networks})
         self.failures = 0
 
-    @property
-    def _names(self) -> Names:
-        return Names(self._made, self._networks)
-
     def _try(self, what: str, step: Callable[[], None]) -> None:
+        """Run the step, report and count its failure, and save the journal."""
         try:
             step()
-        except (EngineError, NameTaken, OSError) as error:
+        except (EngineError, SuccessorNameTaken, OSError) as error:
             self.failures += 1
             reason = error.detail if isinstance(error, EngineError) else str(error)
             self._report.say(f"{what}: {reason}")
@@ -95,7 +97,7 @@ class Maker:
     # --- volumes ----------------------------------------------------------------------------------
 
     def bring_volumes(self, *, last: bool) -> None:
-        """`last`: nobody writes to them any more, so they are whole afterwards."""
+        """Create the volumes and copy their files. With `last` they are noted as complete."""
         for volume in self._old.volumes:
             if not why_volume_stays(volume):
                 self._try(
@@ -106,18 +108,18 @@ class Maker:
         name, done = volume["Name"], self._journal.data.volumes
         if done.get(name):
             return
-        if name not in done and self._find("volumes", name):
+        if name not in done and find_object(self._client, f"/volumes/{quote(name)}"):
             return  # not what was brought: it came here by itself
         done[name] = False  # first: a run that ends now must know it again
         self._journal.save()
         if limit := (volume.get("Options") or {}).get("size"):
             self._report.say(f"volume {name}: without its limit of {limit}")
-        made = self._client.post("/volumes/create", body=volume_body(volume))
+        made = self._client.post("/volumes/create", body=render_volume(volume))
         if has_own_folder(volume):
             progress = self._report.begin(f"volume {name}", self._old.sizes.get(name, 0))
             places = Path(volume["Mountpoint"]), Path(made["Mountpoint"])
             try:
-                Mirror(*places, progress, self._translation).run()
+                TreeCopy(*places, progress, self._translation).run()
             except OSError as error:
                 if not is_full(error):
                     raise
@@ -126,21 +128,10 @@ class Maker:
         done[name] = last
 
     def _drop_volume(self, name: str) -> None:
-        """The part that fitted would leave the engine no room to work."""
+        """Remove a half-copied volume, which would leave the engine no room to work."""
         with suppress(EngineError):  # a container has it
             self._client.delete(f"/volumes/{quote(name)}")
             del self._journal.data.volumes[name]
-
-    def _find(self, kind: str, name: str) -> Json | None:
-        """The object, if the engine has it."""
-        suffix = "/json" if kind == "containers" else ""
-        try:
-            found: Json = self._client.get(f"/{kind}/{quote(name)}{suffix}")
-        except EngineError as error:
-            if error.status != 404:
-                raise
-            return None
-        return found
 
     # --- networks and containers ------------------------------------------------------------------
 
@@ -150,24 +141,24 @@ class Maker:
                 self._try(f"network {network['Name']}", partial(self._make_network, network))
 
     def _make_network(self, network: Json) -> None:
-        if self._find("networks", network["Name"]) is None:
-            self._client.post("/networks/create", body=network_body(network))
+        if find_object(self._client, f"/networks/{quote(network['Name'])}") is None:
+            self._client.post("/networks/create", body=render_network(network))
             self._journal.data.networks.append(network["Name"])
 
     def make_containers(self) -> None:
         ordered = order_by_need(sorted(self._old.containers, key=lambda one: str(one["Created"])))
         for container in ordered:
             if not why_container_stays(container):
-                name = container["Name"].removeprefix("/")
+                name = name_container(container)
                 self._try(f"container {name}", partial(self._make_container, container, name))
 
     def _make_container(self, container: Json, name: str) -> None:
         if container["Id"] not in self._made:
-            if present := self._find("containers", name):
-                if not was_cut_off(container, present):
-                    raise NameTaken
-                self._client.delete(f"/containers/{present['Id']}", [("force", "1")])
-            body = container_body(
+            if present := find_object(self._client, f"/containers/{quote(name)}/json"):
+                if not is_leftover_copy(container, present):
+                    raise SuccessorNameTaken
+                remove_container(self._client, present["Id"])
+            body = render_container(
                 container,
                 self._name_image(container),
                 self._names,
@@ -180,35 +171,33 @@ class Maker:
         self._fill(container, self._made[container["Id"]])
 
     def _connect(self, identifier: str, container: Json) -> None:
-        for network, endpoint in more_endpoints(container, self._names).items():
+        for network, endpoint in render_later_endpoints(container, self._names).items():
             request = {"Container": identifier, "EndpointConfig": endpoint}
             self._client.post(f"/networks/{quote(network)}/connect", body=request)
 
     def _name_image(self, container: Json) -> str:
-        """By the name it was started with, as long as that means the same image."""
-        name, wanted = container["Config"]["Image"], container["Image"]
-        new = self._images.get(wanted, wanted)
-        found = self._find_image(name)
-        return str(name) if found == new else new
-
-    def _find_image(self, name: str) -> str:
-        try:
-            return str(self._client.get(f"/images/{quote(name, '/:@')}/json")["Id"])
-        except EngineError:
-            return ""
+        """Return the image's name in the container's settings if that still means the same image,
+        else the image's new id."""
+        name: str = container["Config"]["Image"]
+        new = self._images.get(container["Image"], container["Image"])
+        with suppress(EngineError):  # also for a name that this engine can't read
+            if find_image_id(self._client, name) == new:
+                return name
+        return str(new)
 
     def _fill(self, container: Json, identifier: str) -> None:
+        """Give the new container `identifier` its predecessor's changed files and logs, once."""
         filled = self._journal.data.filled
         if identifier in filled:
             return
         made = self._client.get(f"/containers/{identifier}/json")
         target = layers.find_upper(self._client, made)
-        kept = self._journal.archive(container["Id"])
+        kept = self._journal.locate_archive(container["Id"])
         if target is None:
-            self._report.say(f"{container['Name'][1:]}: starts with its image's files alone")
-        elif layers.upper_of(container) is not None:
+            self._report.say(f"{name_container(container)}: starts with its image's files alone")
+        elif layers.read_upper_path(container) is not None:
             size = self._old.sizes.get(container["Id"], 0)
-            progress = self._report.begin(f"container {container['Name'][1:]}", size)
+            progress = self._report.begin(f"container {name_container(container)}", size)
             layers.copy_upper(container, target, progress, self._translation)
         elif kept.exists():
             layers.apply_changes(kept, target, self._ids)
@@ -218,13 +207,13 @@ class Maker:
     # --- running ----------------------------------------------------------------------------------
 
     def start(self, containers: Sequence[Json]) -> None:
-        """Those that ran, in their order."""
+        """Start the successors of these containers, except incomplete or already started ones."""
         started = self._journal.data.started
         for container in order_to_start(containers):
             identifier = self._made.get(container["Id"])
             whole = identifier in self._journal.data.filled
             if identifier and whole and identifier not in started:
-                name = container["Name"].removeprefix("/")
+                name = name_container(container)
                 self._try(f"container {name}", partial(self._start, identifier, container))
 
     def _start(self, identifier: str, container: Json) -> None:
@@ -234,9 +223,10 @@ class Maker:
         self._journal.data.started.append(identifier)
 
 
-def was_cut_off(container: Json, present: Json) -> bool:
-    """Whether the one that is here was made for the other by a run that ended before it could note
-    that: it never started, and is the same."""
+def is_leftover_copy(container: Json, present: Json) -> bool:
+    """Return whether `present` is a copy of `container` left by an interrupted take-over: it has
+    the same settings and never started.
+    """
     never = present["State"]["Status"] == "created"
     same = ("Hostname", "Cmd", "Labels")
     return never and all(present["Config"][key] == container["Config"][key] for key in same)

@@ -1,13 +1,13 @@
-"""Making one directory tree equal to another, as often as it takes.
+"""Make one directory tree equal to another, in repeatable passes.
 
 The first pass may run while the source is written to; the next one, when nobody writes any more,
-copies only what has changed since. So an interrupted pass goes on where it was, too.
+copies only what has changed since. An interrupted pass is resumed in the same way.
 
 Files are copied, by shared blocks where the file system can (reflink): later writes on either side
-stay there. Never by hard links, which would be one file for both sides. Holes stay holes.
+stay there. They are never hard-linked to the source. Holes stay holes.
 
 A file counts as copied when size and time are the same and the source wasn't touched since the copy
-was finished. Nothing is followed: a link that somebody plants meanwhile leads nowhere.
+was finished. Symbolic links are never followed, also those that appear meanwhile.
 """
 
 import fcntl
@@ -20,6 +20,7 @@ from pathlib import Path
 from sampan.linux.beneath import open_beneath
 from sampan.linux.idmap import IdMap
 from sampan.store.entry_owners import Translation, inward, outward
+from sampan.store.removal import remove_tree
 
 _FICLONE = 0x40049409  # <linux/fs.h>
 _CHUNK = 1 << 20
@@ -39,7 +40,7 @@ AS_IT_IS = Translation(lambda uid, gid: (uid, gid), lambda _, value: value)
 
 
 def translate_owners(source: IdMap | None, target: IdMap | None) -> Translation:
-    """Between engines that keep files with the owners of containers (None), or of the machine."""
+    """Return how file owners change between two engines; None is one that doesn't shift them."""
     if source == target:
         return AS_IT_IS
     if source and target:
@@ -51,10 +52,9 @@ def translate_owners(source: IdMap | None, target: IdMap | None) -> Translation:
     return inward(source) if source else outward(target) if target else AS_IT_IS
 
 
-class Mirror:
-    """One pass over one tree. `progress` gets all bytes as they come, copied or found equal.
-
-    With a `translation` the target has other owners.
+class TreeCopy:
+    """One pass over one tree. `progress` gets the count of bytes copied or found equal;
+    `translation` changes the owners of the copies.
     """
 
     def __init__(
@@ -68,7 +68,7 @@ class Mirror:
         self._target = self._open(target)
 
     def run(self) -> None:
-        """Raises OSError. What the target has and the source hasn't is removed."""
+        """Copy what differs, and remove what only the target has. Raises OSError."""
         with self._stack:
             pending, done = [""], []
             while pending:
@@ -84,7 +84,7 @@ class Mirror:
         return descriptor
 
     def _copy_folder(self, folder: str) -> list[str]:
-        """The names of the folders in it."""
+        """Copy a folder's own entries, and return the names of its subfolders."""
         with ExitStack() as stack:
             try:
                 source = open_beneath(self._source, folder, _DIRECTORY)
@@ -104,12 +104,13 @@ class Mirror:
             ]
 
     def _copy_entry(self, source: int, target: int, name: str, folder: str) -> bool:
-        """Whether it is a folder, which is there then, but empty or old."""
-        try:
-            facts = os.stat(name, dir_fd=source, follow_symlinks=False)
-        except FileNotFoundError:
+        """Copy one entry, and return whether it is a folder, whose content is still to be
+        copied.
+        """
+        facts = _find_entry(source, name)
+        if facts is None:
             return False
-        present = _find(target, name)
+        present = _find_entry(target, name)
         if present and stat.S_IFMT(present.st_mode) != stat.S_IFMT(facts.st_mode):
             remove_entry(target, name)
             present = None
@@ -129,6 +130,7 @@ class Mirror:
         return False
 
     def _link(self, first: str, target: int, name: str) -> None:
+        """Make `name` a hard link to the already copied file `first`."""
         parent, _, base = first.rpartition("/")
         folder = open_beneath(self._target, parent, _DIRECTORY)
         try:
@@ -139,6 +141,7 @@ class Mirror:
             os.close(folder)
 
     def _replace(self, source: int, target: int, name: str, facts: os.stat_result) -> None:
+        """Copy anything but a folder under a temporary name, then rename it."""
         part = f"{name[:200]}{_PART}"
         remove_entry(target, part)
         if stat.S_ISREG(facts.st_mode):
@@ -150,21 +153,27 @@ class Mirror:
                 _copy_file(held, target, part, self._progress, self._translation)
             finally:
                 os.close(held)
-        elif stat.S_ISLNK(facts.st_mode):
-            os.symlink(os.readlink(name, dir_fd=source), part, dir_fd=target)
-            os.chown(part, *self._owner(facts), dir_fd=target, follow_symlinks=False)
-            _set_times(target, part, facts)
         else:
-            os.mknod(part, facts.st_mode, facts.st_rdev, dir_fd=target)
-            os.chown(part, *self._owner(facts), dir_fd=target, follow_symlinks=False)
-            os.chmod(part, stat.S_IMODE(facts.st_mode), dir_fd=target)
-            _set_times(target, part, facts)
+            self._copy_special(source, name, target, part, facts)
         os.rename(part, name, src_dir_fd=target, dst_dir_fd=target)
 
-    def _owner(self, facts: os.stat_result) -> tuple[int, int]:
-        return self._translation.owner(facts.st_uid, facts.st_gid)
+    def _copy_special(
+        self, source: int, name: str, target: int, part: str, facts: os.stat_result
+    ) -> None:
+        """Copy a symbolic link, device, pipe or socket."""
+        if is_link := stat.S_ISLNK(facts.st_mode):
+            os.symlink(os.readlink(name, dir_fd=source), part, dir_fd=target)
+        else:
+            os.mknod(part, facts.st_mode, facts.st_rdev, dir_fd=target)
+        owner = self._translation.owner(facts.st_uid, facts.st_gid)
+        os.chown(part, *owner, dir_fd=target, follow_symlinks=False)
+        if not is_link:
+            os.chmod(part, stat.S_IMODE(facts.st_mode), dir_fd=target)
+        times = (facts.st_atime_ns, facts.st_mtime_ns)
+        os.utime(part, ns=times, dir_fd=target, follow_symlinks=False)
 
     def _finish_folder(self, folder: str) -> None:
+        """Copy a folder's owner, mode, extended attributes and times."""
         with ExitStack() as stack:
             try:
                 source = open_beneath(self._source, folder, _DIRECTORY)
@@ -177,23 +186,16 @@ class Mirror:
 
 
 def remove_entry(folder: int, name: str) -> None:
-    """With all below it; idempotent."""
-    facts = _find(folder, name)
-    if facts is None:
-        return
-    if not stat.S_ISDIR(facts.st_mode):
-        os.unlink(name, dir_fd=folder)
-        return
-    inner = os.open(name, _DIRECTORY, dir_fd=folder)
+    """Remove a file, or a folder with its content, if it exists."""
     try:
-        for each in os.listdir(inner):  # noqa: PTH208 - of a descriptor
-            remove_entry(inner, each)
-    finally:
-        os.close(inner)
-    os.rmdir(name, dir_fd=folder)
+        os.unlink(name, dir_fd=folder)
+    except FileNotFoundError:
+        return
+    except IsADirectoryError:
+        remove_tree(name, dir_fd=folder)
 
 
-def _find(folder: int, name: str) -> os.stat_result | None:
+def _find_entry(folder: int, name: str) -> os.stat_result | None:
     try:
         return os.stat(name, dir_fd=folder, follow_symlinks=False)
     except FileNotFoundError:
@@ -227,7 +229,7 @@ def _copy_file(
 
 
 def _copy_data(held: int, made: int, size: int, progress: Progress) -> None:
-    """Only what isn't a hole."""
+    """Copy the content between two open files, and leave holes as holes."""
     position = 0
     while position < size:
         try:
@@ -246,7 +248,10 @@ def _copy_data(held: int, made: int, size: int, progress: Progress) -> None:
 
 
 def _copy_attributes(held: int, made: int, facts: os.stat_result, translation: Translation) -> None:
-    """Owner first: changing it takes file capabilities and the set-user-id bit away."""
+    """Copy owner, mode, extended attributes and times between two open files.
+
+    The owner comes first: changing it clears file capabilities and the set-user-id bit.
+    """
     os.fchown(made, *translation.owner(facts.st_uid, facts.st_gid))
     os.fchmod(made, stat.S_IMODE(facts.st_mode))
     wanted = set(os.listxattr(held)) - _BOUND
@@ -255,8 +260,3 @@ def _copy_attributes(held: int, made: int, facts: os.stat_result, translation: T
     for name in wanted:
         os.setxattr(made, name, translation.xattr(name, os.getxattr(held, name)))
     os.utime(made, ns=(facts.st_atime_ns, facts.st_mtime_ns))
-
-
-def _set_times(folder: int, name: str, facts: os.stat_result) -> None:
-    times = (facts.st_atime_ns, facts.st_mtime_ns)
-    os.utime(name, ns=times, dir_fd=folder, follow_symlinks=False)

@@ -1,8 +1,8 @@
-"""Everything goes to dockerd again, with what has changed here.
+"""Hand everything to dockerd again, with the changes made since the take-over.
 
-While both engines are off, files go back: into Docker's volumes and into the changes of its
-containers, which are still there. Only then dockerd starts, because it starts containers at once.
-What is new here is made there afterwards. Ours is off in the end; its copies stay.
+While both engines are off, files go back into Docker's volumes and containers, which still exist.
+Only then dockerd starts, because it starts containers at once. New objects are created there
+afterwards. This engine is off in the end; its copies stay.
 """
 
 from pathlib import Path
@@ -10,17 +10,22 @@ from pathlib import Path
 import msgspec
 
 from sampan.client.api import Client
-from sampan.client.errors import EngineError
 from sampan.errors import Conflict, Unavailable
 from sampan.takeover import layers, processes
-from sampan.takeover.bodies import Json, order_to_start
-from sampan.takeover.images import ensure_tags, keep_image, load_image, name_image, read_kept
-from sampan.takeover.inventory import Inventory, has_own_folder, read_inventory, why_container_stays
+from sampan.takeover.bodies import name_container, order_to_start
+from sampan.takeover.containers import keep_stopped, recall_state, start_again, stop_containers
+from sampan.takeover.images import ensure_tags, keep_image, load_image, name_image, read_archive
+from sampan.takeover.inventory import (
+    Inventory,
+    find_object,
+    has_own_folder,
+    read_inventory,
+    why_container_stays,
+)
 from sampan.takeover.journal import JournalFile, Stage
-from sampan.takeover.making import Maker, Reporter
-from sampan.takeover.mirror import Mirror, translate_owners
+from sampan.takeover.making import Maker, MoveReporter
+from sampan.takeover.mirror import TreeCopy, translate_owners
 from sampan.takeover.settings import withdraw_settings
-from sampan.takeover.stopping import keep_stopped, recall_state, start_again, stop_containers
 from sampan.takeover.succession import (
     answers,
     await_answer,
@@ -57,7 +62,7 @@ class DockerIsOff(Unavailable):
 
 class MovingBack:
     def __init__(
-        self, docker: Client, ours: Client, journal: JournalFile, report: Reporter
+        self, docker: Client, ours: Client, journal: JournalFile, report: MoveReporter
     ) -> None:
         self._docker = docker
         self._ours = ours
@@ -65,8 +70,10 @@ class MovingBack:
         self._report = report
 
     def undo(self) -> int:
-        """Call off a take-over after which something doesn't run here. What this engine had before
-        stays, and it runs on if it's a service. Return how many things failed."""
+        """Call off a failed take-over, and return how many objects failed to go back.
+
+        This engine keeps what it had before, and is started again if it is a service.
+        """
         service = find_own_service(self._ours)
         self.leave(only_moved=True)
         self.hand_over()
@@ -75,7 +82,7 @@ class MovingBack:
         return failures
 
     def leave(self, *, only_moved: bool = False) -> None:
-        """Ours end and are off. Raises DockerRuns."""
+        """Save new images, stop this engine's containers and switch it off. Raises DockerRuns."""
         data = self._journal.data
         if is_other(self._docker, self._ours):
             raise DockerRuns
@@ -87,22 +94,20 @@ class MovingBack:
                 self._begin_again(here)
             else:
                 self._begin(here)
-            assert data.old is not None
-            for image in data.old.images:
+            for image in data.source.images:
                 if image.id not in data.images.values():
                     progress = self._report.begin(f"image {name_image(image)}", image.size)
-                    keep_image(self._ours, image, self._journal.archive(image.id), progress)
+                    keep_image(self._ours, image, self._journal.locate_archive(image.id), progress)
             self._report.say("stopping this engine's containers")
-            for container in data.old.containers:  # or they'd start with it, beside Docker's
+            for container in data.source.containers:  # or they'd start with it, beside Docker's
                 keep_stopped(self._ours, container["Id"])
-            stop_containers(self._ours, data.old.running)
+            stop_containers(self._ours, data.source.running)
             self._report.say("switching this engine off")
             processes.switch_off(self._ours.endpoint.path, processes.SAMPAN)
-        assert data.old is not None
-        processes.clear_bridges(data.old.networks)
+        processes.clear_bridges(data.source.networks)
 
     def _begin(self, here: Inventory) -> None:
-        """Only what had arrived as a whole may be copied over what Docker has."""
+        """Note the start of the move back. Only complete copies may overwrite Docker's data."""
         data = self._journal.data
         assert data.docker is not None
         data.old, data.stage = here, Stage.RETURNING
@@ -119,7 +124,7 @@ class MovingBack:
         self._journal.save()
 
     def _select_moved(self, here: Inventory) -> Inventory:
-        """Leave out what didn't come from Docker."""
+        """Return the objects of `here` that came from Docker."""
         data = self._journal.data
         return msgspec.structs.replace(
             here,
@@ -130,11 +135,11 @@ class MovingBack:
         )
 
     def _begin_again(self, here: Inventory) -> None:
-        """This engine has run on since an earlier run: what is here counts, but for what that run
-        did to containers when it stopped them."""
+        """Note `here` as the state to move, with the restart policies and running states that
+        containers had before an interrupted move stopped them.
+        """
         data = self._journal.data
-        assert data.old is not None
-        known = {one["Id"]: one for one in data.old.containers}
+        known = {one["Id"]: one for one in data.source.containers}
         for container in here.containers:
             if before := known.get(container["Id"]):
                 container["HostConfig"]["RestartPolicy"] = before["HostConfig"]["RestartPolicy"]
@@ -143,14 +148,13 @@ class MovingBack:
         self._journal.save()
 
     def cancel(self) -> bool:
-        """A take-over that has only stopped Docker's containers: they start again. Whether it is
-        one."""
+        """Start Docker's containers again if the take-over only stopped them; return whether so."""
         data = self._journal.data
         if data.stage is not Stage.SWITCHING or data.started:
             return False
         if data.old is None or not is_other(self._docker, self._ours):
             return False
-        start_again(self._docker, order_to_start(data.old.running), self._report.say)
+        start_again(self._docker, order_to_start(data.source.running), self._report.say)
         withdraw_settings(data.settings)
         self._journal.forget_copies()
         data.stage = Stage.PREPARING
@@ -158,7 +162,7 @@ class MovingBack:
         return True
 
     def hand_over(self) -> None:
-        """Files, while neither engine runs; then dockerd starts. Raises DockerIsOff."""
+        """Copy files back while neither engine runs, then start dockerd. Raises DockerIsOff."""
         data = self._journal.data
         withdraw_settings(data.settings)
         if not data.handed:
@@ -169,39 +173,37 @@ class MovingBack:
         if is_other(self._docker, self._ours):
             return
         give_place(self._docker)
-        if not processes.switch_on(data.service, processes.DOCKER):
-            raise DockerIsOff
-        if not await_answer(self._docker):
+        if not (processes.switch_on(data.service, processes.DOCKER) and await_answer(self._docker)):
             raise DockerIsOff
 
     def _return_volumes(self) -> None:
+        """Copy the volumes' files back into Docker's volumes."""
         data = self._journal.data
-        assert data.old is not None
         assert data.docker is not None
         places = {one["Name"]: Path(one["Mountpoint"]) for one in data.docker.volumes}
-        owners = translate_owners(data.old.ids, data.docker.ids)
-        for volume in data.old.volumes:
+        owners = translate_owners(data.source.ids, data.docker.ids)
+        for volume in data.source.volumes:
             name = volume["Name"]
             if data.volumes.get(name) is False and name in places and has_own_folder(volume):
-                progress = self._report.begin(f"volume {name}", data.old.sizes.get(name, 0))
-                Mirror(Path(volume["Mountpoint"]), places[name], progress, owners).run()
+                progress = self._report.begin(f"volume {name}", data.source.sizes.get(name, 0))
+                TreeCopy(Path(volume["Mountpoint"]), places[name], progress, owners).run()
                 data.volumes[name] = True
                 self._journal.save()
 
     def _return_changes(self) -> None:
+        """Copy the containers' changed files and logs back into Docker's containers."""
         data = self._journal.data
-        assert data.old is not None
         assert data.docker is not None
-        ours = {one["Id"]: one for one in data.old.containers}
-        owners = translate_owners(data.old.ids, data.docker.ids)
+        ours = {one["Id"]: one for one in data.source.containers}
+        owners = translate_owners(data.source.ids, data.docker.ids)
         for container in data.docker.containers:
             identifier = container["Id"]
             present = ours.get(data.containers.get(identifier, ""))
             if present is None or identifier in data.filled:
                 continue
-            target = layers.upper_of(container)
-            if layers.upper_of(present) is None or target is None:
-                name = container["Name"].removeprefix("/")
+            target = layers.read_upper_path(container)
+            if layers.read_upper_path(present) is None or target is None:
+                name = name_container(container)
                 self._report.say(f"{name}: its own files are as they were when it left Docker")
             else:
                 layers.copy_upper(present, target, lambda _: None, owners)
@@ -211,28 +213,29 @@ class MovingBack:
             self._journal.save()
 
     def arrive(self) -> int:
-        """What is new here is made there, and what ran here runs there. How many things failed."""
+        """Create new objects in Docker and start the containers; return how many failed."""
         data = self._journal.data
-        assert data.old is not None
         images = {ours: docker for docker, ours in data.images.items()}
-        for image in data.old.images:
-            kept = self._journal.archive(image.id)
+        for image in data.source.images:
+            kept = self._journal.locate_archive(image.id)
             if image.id not in images and kept.exists():
                 progress = self._report.begin(f"image {name_image(image)}", image.size)
-                images[image.id] = load_image(self._docker, image, read_kept(kept, progress))
+                images[image.id] = load_image(self._docker, image, read_archive(kept, progress))
                 data.images[images[image.id]] = image.id
                 self._journal.save()
-        for image in data.old.images:
+        for image in data.source.images:
             if image.id in images:
                 ensure_tags(self._docker, image, images[image.id])
-        self._retire(data.old)
+        self._retire(data.source)
         made = {ours: docker for docker, ours in data.containers.items()}
-        maker = Maker(self._docker, data.old, self._journal, self._report, made=made, images=images)
+        maker = Maker(
+            self._docker, data.source, self._journal, self._report, made=made, images=images
+        )
         maker.bring_volumes(last=True)
         maker.make_networks()
         maker.make_containers()
         data.containers = {docker: ours for ours, docker in made.items()}
-        maker.start(data.old.running)
+        maker.start(data.source.running)
         assert data.docker is not None
         unmoved = [one for one in data.docker.containers if one["Id"] in data.unmoved]
         failures = maker.failures + start_again(self._docker, unmoved, self._report.say)
@@ -243,8 +246,9 @@ class MovingBack:
         return failures
 
     def _retire(self, old: Inventory) -> None:
-        """Containers that were removed here since stay in Docker, but don't run, and leave their
-        names to their successors."""
+        """Stop Docker's containers whose copies were removed here, and free their names if
+        needed.
+        """
         ours = {one["Id"] for one in old.containers}
         names = {one["Name"] for one in old.containers}
         for docker, own in list(self._journal.data.containers.items()):
@@ -254,13 +258,10 @@ class MovingBack:
                 self._journal.save()
 
     def _retire_one(self, identifier: str, names: set[str]) -> None:
-        try:
-            container: Json = self._docker.get(f"/containers/{identifier}/json")
-        except EngineError as error:
-            if error.status == 404:
-                return
-            raise
-        name = container["Name"].removeprefix("/")
+        container = find_object(self._docker, f"/containers/{identifier}/json")
+        if container is None:
+            return
+        name = name_container(container)
         keep_stopped(self._docker, identifier)
         stop_containers(self._docker, [container])
         if container["Name"] in names:

@@ -1,17 +1,18 @@
-"""From Docker to this engine, in two halves.
+"""Move everything from Docker to this engine, in two halves.
 
-`prepare` copies images and volumes while Docker runs on: nothing stops. `switch` is the short half:
-Docker's containers end, what has changed meanwhile is copied, dockerd goes off, and the containers
-are made and started here. Docker's own files are only read.
+`prepare` copies images and volumes while Docker runs on. The second half is short: `leave_docker`
+stops Docker's containers and dockerd, and `arrive` copies what has changed meanwhile and starts the
+containers here. Docker's own files are only read.
 """
 
 from sampan.client.api import Client
 from sampan.takeover import layers, processes
-from sampan.takeover.bodies import Json
+from sampan.takeover.bodies import Json, name_container
+from sampan.takeover.containers import recall_state, remove_container, stop_containers
 from sampan.takeover.images import (
     ensure_tags,
     find_image,
-    has_image,
+    find_image_id,
     load_image,
     name_image,
     save_image,
@@ -23,44 +24,45 @@ from sampan.takeover.inventory import (
     why_network_stays,
 )
 from sampan.takeover.journal import JournalFile, Stage
-from sampan.takeover.making import Maker, Reporter, was_cut_off
-from sampan.takeover.stopping import recall_state, remove_container, stop_containers
+from sampan.takeover.making import Maker, MoveReporter, is_leftover_copy
 from sampan.takeover.succession import take_place
 
 
 class MovingIn:
     def __init__(
-        self, docker: Client, ours: Client, journal: JournalFile, report: Reporter
+        self, docker: Client, ours: Client, journal: JournalFile, report: MoveReporter
     ) -> None:
         self.docker = docker
         self._ours = ours
         self.journal = journal
         self._report = report
 
-    def _maker(self, old: Inventory) -> Maker:
+    def _create_maker(self, old: Inventory) -> Maker:
         data = self.journal.data
         return Maker(
             self._ours, old, self.journal, self._report, made=data.containers, images=data.images
         )
 
     def renew(self) -> None:
-        """After a return: our containers are copies of what went on in Docker, and are replaced."""
+        """Remove the outdated copies of containers that an earlier take-over left, and start
+        anew.
+        """
         for identifier in self.journal.data.containers.values():
             remove_container(self._ours, identifier)
         self.journal.renew()
 
     def prepare(self, old: Inventory) -> int:
-        """How many things failed."""
+        """Copy images and volumes while Docker runs; return how many volumes failed."""
         self._bring_images(old)
-        maker = self._maker(old)
+        maker = self._create_maker(old)
         maker.bring_volumes(last=False)
         return maker.failures
 
     def _bring_images(self, old: Inventory) -> None:
-        """Those that aren't here, or not any more: a prune takes what no container uses yet."""
+        """Copy the images that aren't here yet, or were pruned since an earlier copy."""
         images = self.journal.data.images
         for image in old.images:
-            if image.id in images and has_image(self._ours, images[image.id]):
+            if image.id in images and find_image_id(self._ours, images[image.id]):
                 continue
             found = find_image(self._ours, image)
             if found != image.id:  # not there, or a tag means another one
@@ -70,7 +72,7 @@ class MovingIn:
             self.journal.save()
 
     def leave_docker(self) -> None:
-        """Its containers end, then dockerd."""
+        """Stop Docker's containers, then switch dockerd off."""
         self.stop_docker()
         self._report.say("switching dockerd off")
         path, data = self.docker.endpoint.path, self.journal.data
@@ -80,7 +82,7 @@ class MovingIn:
         processes.switch_off(path, processes.DOCKER)
 
     def stop_docker(self) -> None:
-        """Its containers end, and all is noted that only dockerd knows."""
+        """Stop Docker's containers, and save what can't be asked once dockerd is off."""
         data = self.journal.data
         old = read_inventory(self.docker)
         self._bring_images(old)  # the last chance for those that came since
@@ -96,36 +98,34 @@ class MovingIn:
         moving = [one for one in old.running if not why_container_stays(one)]
         stop_containers(self.docker, moving)
         for container in data.old.containers:
-            if layers.upper_of(container) or why_container_stays(container):
+            if layers.read_upper_path(container) or why_container_stays(container):
                 continue
             if upper := layers.find_upper(self.docker, container):
                 container["GraphDriver"] = {"Data": {"UpperDir": str(upper)}}
             else:
-                archive = self.journal.archive(container["Id"])
+                archive = self.journal.locate_archive(container["Id"])
                 layers.keep_changes(self.docker, container, archive)
         self.journal.save()
 
     def take_place(self) -> bool:
-        """Of dockerd, which is off: in the network, at its socket. Whether this engine was started
-        anew, with its settings of today."""
-        data = self.journal.data
-        assert data.old is not None
-        processes.clear_bridges(data.old.networks)
+        """Remove the stopped dockerd's bridges and take over its socket. Return whether this engine
+        was restarted, and so has its new settings.
+        """
+        processes.clear_bridges(self.journal.data.source.networks)
         return take_place(self.docker, self._ours)
 
     def arrive(self) -> int:
-        """Everything is made here and starts. How many things failed."""
+        """Create Docker's objects here and start the containers; return how many failed."""
         data = self.journal.data
-        assert data.old is not None
-        maker = self._maker(data.old)
+        maker = self._create_maker(data.source)
         maker.bring_volumes(last=True)
         if maker.failures:  # nothing may start on half of its data
             return maker.failures
-        for image in data.old.images:
+        for image in data.source.images:
             ensure_tags(self._ours, image, data.images[image.id])
         maker.make_networks()
         maker.make_containers()
-        maker.start(data.old.running)
+        maker.start(data.source.running)
         if not maker.failures:
             data.stage, data.arrived = Stage.MOVED, True
             self.journal.save()
@@ -134,30 +134,32 @@ class MovingIn:
 
 
 def find_conflicts(new: Inventory, here: Inventory, journal: JournalFile) -> list[str]:
-    """What has a name that something else has here: a container could start on the wrong data."""
+    """Return the objects of `new` whose names are taken `here`: a container could start on the
+    wrong data.
+    """
     known = journal.data.volumes
     volumes = {one["Name"] for one in here.volumes} - set(known)
     found = [f"volume {one['Name']}" for one in new.volumes if one["Name"] in volumes]
     containers = {one["Name"]: one for one in here.containers}
     for one in new.containers:
         present = containers.get(one["Name"])
-        if present and not was_cut_off(one, present):
-            found.append(f"container {one['Name'].removeprefix('/')}")
-    networks = {one["Name"]: _subnets(one) for one in here.networks}
+        if present and not is_leftover_copy(one, present):
+            found.append(f"container {name_container(one)}")
+    networks = {one["Name"]: _list_subnets(one) for one in here.networks}
     moving = [one for one in new.networks if not why_network_stays(one)]
     return found + [
         f"network {one['Name']}"
         for one in moving
-        if networks.get(one["Name"], _subnets(one)) != _subnets(one)
+        if networks.get(one["Name"], _list_subnets(one)) != _list_subnets(one)
     ]
 
 
-def _subnets(network: Json) -> list[str]:
+def _list_subnets(network: Json) -> list[str]:
     return sorted(pool["Subnet"] for pool in (network.get("IPAM") or {}).get("Config") or [])
 
 
 def find_new(old: Inventory, journal: JournalFile) -> Inventory:
-    """What an earlier run hasn't brought yet."""
+    """Return the objects of `old` that no earlier run has brought yet."""
     data = journal.data
     return Inventory(
         images=[one for one in old.images if one.id not in data.images],

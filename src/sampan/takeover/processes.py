@@ -1,7 +1,7 @@
-"""Switching whole engines off and on, and clearing what a switched off one leaves in the network.
+"""Switch whole engines off and on, and remove the bridges that a stopped engine leaves.
 
-An engine that is a service is disabled, too, or both would start their containers after a reboot;
-one that was started by hand gets SIGTERM and is started by hand again.
+An engine that is a service is disabled too, or both would start their containers after a reboot. An
+engine that was started by hand gets SIGTERM, and is started by hand again.
 """
 
 import os
@@ -46,7 +46,7 @@ class ComesBack(Conflict):
 
 
 def find_server(path: str) -> int:
-    """The process that made the socket at `path`: 1 when systemd did. Raises OSError."""
+    """Return the process that listens at the socket `path`: 1 for systemd. Raises OSError."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.connect(path)
         peer = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
@@ -54,7 +54,7 @@ def find_server(path: str) -> int:
 
 
 def find_service(pid: int, units: Sequence[str], proc: Path = Path("/proc")) -> str:
-    """What keeps that process: "systemd", "openrc" or "" for nobody."""
+    """Return the init system that runs the process as `units`: "systemd", "openrc" or ""."""
     if pid == 1 or f"/{units[-1]}" in (proc / str(pid) / "cgroup").read_text():
         return "systemd"
     name = units[-1].partition(".")[0]
@@ -64,8 +64,9 @@ def find_service(pid: int, units: Sequence[str], proc: Path = Path("/proc")) -> 
 
 
 def refuse_other_service(path: str, units: Sequence[str], proc: Path = Path("/proc")) -> None:
-    """An engine that is a service of another name (snap's, say) can't be switched off for good.
-    Raises ComesBack, OSError."""
+    """Raise ComesBack if the engine at `path` is an enabled service of another name (snap's, say),
+    which can't be switched off for good. Raises OSError too.
+    """
     pid = find_server(path)
     if find_service(pid, units, proc):
         return
@@ -81,7 +82,7 @@ def refuse_other_service(path: str, units: Sequence[str], proc: Path = Path("/pr
 
 
 def _ask_systemd(*words: str) -> str:
-    """Empty where it doesn't run."""
+    """Return the output of systemctl; "" where it isn't installed."""
     program = shutil.which("systemctl")
     if program is None:
         return ""
@@ -90,7 +91,10 @@ def _ask_systemd(*words: str) -> str:
 
 
 def switch_off(path: str, units: Sequence[str]) -> str:
-    """Returns the kind of service that it was. Raises StillRuns, Internal, OSError."""
+    """Stop and disable the engine at the socket `path`, and return its init system or "".
+
+    Raises StillRuns, Internal, OSError.
+    """
     pid = find_server(path)
     service = find_service(pid, units)
     name = units[-1].partition(".")[0]
@@ -105,11 +109,14 @@ def switch_off(path: str, units: Sequence[str]) -> str:
 
 
 def _find_installed(units: Sequence[str]) -> Sequence[str]:
-    """systemctl does nothing at all when one is missing: not every dockerd has a docker.socket."""
+    """Return the installed units: systemctl does nothing if one is missing, as docker.socket may
+    be.
+    """
     return [unit for unit in units if any((each / unit).exists() for each in _UNITS)] or units
 
 
 def _end(pid: int) -> None:
+    """Send SIGTERM to the process and wait for its end. Raises StillRuns."""
     held = os.pidfd_open(pid)
     try:
         signal.pidfd_send_signal(held, signal.SIGTERM)
@@ -120,7 +127,7 @@ def _end(pid: int) -> None:
 
 
 def switch_on(service: str, units: Sequence[str]) -> bool:
-    """False where nobody but the user can."""
+    """Enable and start an engine's service; return False if the engine isn't a service."""
     name = units[-1].partition(".")[0]
     if service == "systemd":
         run(["systemctl", "enable", "--now", *_find_installed(units)])
@@ -131,9 +138,11 @@ def switch_on(service: str, units: Sequence[str]) -> bool:
 
 
 def clear_bridges(networks: Iterable[Json]) -> list[str]:
-    """Remove the bridges that a switched off engine leaves: their routes would take the packets of
-    networks with the same subnets. An engine makes them anew, as after a reboot. One that something
-    is attached to isn't its own and stays."""
+    """Remove a stopped engine's unused bridges with their masquerading rules; return their names.
+
+    Their routes would take the packets of new networks with the same subnets. The engine makes them
+    anew when it starts.
+    """
     names = {name_bridge(one): one for one in networks if is_made_by_engine(one)}
     removed = []
     with Netlink() as netlink:
@@ -150,8 +159,9 @@ def clear_bridges(networks: Iterable[Json]) -> list[str]:
 
 
 def is_made_by_engine(network: Json) -> bool:
-    """Whether its bridge is. One that somebody has named may be the machine's, with its addresses:
-    the network that takes its place here finds it by that name."""
+    """Return whether the engine made the network's bridge. A bridge that the user named may be the
+    machine's own, which the network's successor finds by that name.
+    """
     return network["Driver"] == "bridge" and name_bridge(network).startswith(
         ("docker0", "sampan", f"br-{network['Id'][:12]}")
     )
@@ -163,7 +173,7 @@ def name_bridge(network: Json) -> str:
 
 
 def _stop_masquerading(subnet: str, bridge: str) -> None:
-    """dockerd's rule for a bridge that is gone hides who speaks within our network."""
+    """Delete dockerd's rule for a removed bridge: it would hide the senders in our network."""
     program = shutil.which("ip6tables" if ":" in subnet else "iptables")
     if program is None or not subnet:
         return

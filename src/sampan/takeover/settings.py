@@ -1,4 +1,4 @@
-"""dockerd's daemon.json as ours: the same file without what names dockerd's own places.
+"""Turn dockerd's daemon.json into ours: the same file without dockerd's own places.
 
 A setting that the engine refuses is never left out silently: `authorization-plugins`, say, are
 somebody's security. The user writes a file of their own then.
@@ -46,7 +46,7 @@ class RefusedSettings(InvalidArgument):
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What becomes of the file: `text` is empty when there is nothing to write."""
+    """The planned daemon.json (`text`, empty for none), and a line about it for the user."""
 
     text: str
     about: str
@@ -55,9 +55,12 @@ class Settings:
 def plan_settings(
     source: Path, target: Path, program: list[str], bip: str = "", *, by_systemd: bool = False
 ) -> Settings:
-    """Changes nothing. `bip` is the address of Docker's default bridge, to be kept, as is who makes
-    the control groups: whoever watches them finds the containers where they were. Raises
-    RefusedSettings for what the engine, `program`, doesn't take."""
+    """Plan our daemon.json from dockerd's, without writing it.
+
+    Keeps Docker's default bridge address (`bip`) and its cgroup driver, so that monitoring finds
+    the containers where they were. Raises RefusedSettings if the engine, `program`, refuses the
+    file.
+    """
     if target.exists():
         return Settings("", f"{target} is there already and stays as it is")
     try:
@@ -82,6 +85,7 @@ def plan_settings(
 
 
 def _find_refusal(text: str, program: list[str]) -> str:
+    """Return why `program` refuses the daemon.json `text`; "" if it takes it."""
     with tempfile.NamedTemporaryFile("w", suffix=".json") as trial:
         trial.write(text)
         trial.flush()
@@ -107,8 +111,10 @@ def write_settings(settings: Settings, target: Path) -> None:
 
 
 def withdraw_settings(written: Mapping[str, str]) -> None:
-    """Before dockerd runs again: with its address of the default bridge, this engine would take the
-    packets of its containers. A file that was changed since is somebody's own and stays."""
+    """Remove the settings files that the take-over wrote, unless they were changed since.
+
+    With Docker's bridge address, this engine would take the packets of Docker's containers.
+    """
     for path, text in written.items():
         with suppress(FileNotFoundError):
             if Path(path).read_bytes() == text.encode():

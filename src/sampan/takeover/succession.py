@@ -1,13 +1,14 @@
-"""This engine in dockerd's place: who speaks to /run/docker.sock finds it there.
+"""Put this engine in dockerd's place, so that clients of /run/docker.sock reach it.
 
     /run/docker.sock                                  a link to our socket, now
     /etc/systemd/system/sampan.socket.d/docker.conf   and after each boot, where systemd makes it
 
-An engine that is a service is started anew, so that it has Docker's settings before the first
+An engine that is a service is restarted, so that it has Docker's settings before the first
 container is made.
 """
 
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from sampan.client.api import Client
@@ -17,10 +18,11 @@ from sampan.setup.service import run
 from sampan.takeover import processes
 
 DROP_IN = Path("/etc/systemd/system/sampan.socket.d/docker.conf")
-ANSWERS_S = 300.0  # a slow machine with many containers
+_ANSWER_S = 300.0  # a slow machine with many containers
 
 
 def answers(client: Client) -> bool:
+    """Return whether the engine answers a ping."""
     try:
         client.call("GET", "/_ping").read()
     except Unavailable:
@@ -29,29 +31,32 @@ def answers(client: Client) -> bool:
 
 
 def is_other(docker: Client, ours: Client) -> bool:
-    """Whether an engine answers for Docker that isn't this one: its socket becomes ours."""
+    """Return whether an engine other than ours answers at Docker's socket."""
     if not answers(docker):
         return False
     return not answers(ours) or docker.get("/info")["ID"] != ours.get("/info")["ID"]
 
 
-def await_answer(client: Client) -> bool:
-    """Whether the engine speaks before long."""
-    end_s = time.monotonic() + ANSWERS_S
+def await_answer(client: Client, is_gone: Callable[[], bool] = lambda: False) -> bool:
+    """Wait until the engine answers; return False after five minutes, or once `is_gone()`."""
+    end_s = time.monotonic() + _ANSWER_S
     while not answers(client):
-        if time.monotonic() > end_s:
+        if is_gone() or time.monotonic() > end_s:
             return False
         time.sleep(0.1)
     return True
 
 
 def find_own_service(ours: Client) -> str:
-    """What runs this engine: "systemd", "openrc" or ""."""
+    """Return the init system that runs this engine: "systemd", "openrc" or ""."""
     return processes.find_service(processes.find_server(ours.endpoint.path), processes.SAMPAN)
 
 
 def take_place(docker: Client, ours: Client, drop_in: Path = DROP_IN) -> bool:
-    """dockerd is off. Idempotent. False when the engine must be restarted by hand for settings."""
+    """Link the stopped dockerd's socket to ours and restart this engine. Idempotent.
+
+    Returns False if the engine isn't a service, and must be restarted by hand for new settings.
+    """
     socket = Path(docker.endpoint.path)
     if not socket.is_symlink():  # what dockerd leaves is a socket without a server
         socket.unlink(missing_ok=True)
@@ -71,7 +76,7 @@ def take_place(docker: Client, ours: Client, drop_in: Path = DROP_IN) -> bool:
 
 
 def give_place(docker: Client, drop_in: Path = DROP_IN) -> None:
-    """Before dockerd starts: it makes its own socket. Idempotent."""
+    """Remove the link at Docker's socket, so that dockerd can make its own. Idempotent."""
     socket = Path(docker.endpoint.path)
     if socket.is_symlink():
         socket.unlink()

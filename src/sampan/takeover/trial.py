@@ -1,15 +1,12 @@
-"""A container that is started with the settings to come, while Docker's still run.
+"""Start a trial container with the new settings, while Docker's containers still run.
 
-The engine that runs already has other settings. So another one is started for this, below FOLDER,
-with all settings that say how containers are run. It has no networks: Docker's are in use still.
+The running engine has other settings. So a second one is started in a temporary folder, with all
+settings that affect how containers run. It has no networks: Docker's are still in use.
 """
 
-import io
 import json
 import shutil
 import subprocess
-import tarfile
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,7 +15,8 @@ from sampan.client.api import Client
 from sampan.client.errors import EngineError
 from sampan.client.transport import Endpoint
 from sampan.errors import Unavailable
-from sampan.takeover.succession import ANSWERS_S, answers
+from sampan.takeover.containers import remove_container
+from sampan.takeover.succession import await_answer
 
 HOW_CONTAINERS_RUN = (
     "cgroup-parent",
@@ -38,6 +36,7 @@ HOW_CONTAINERS_RUN = (
     "userns-remap",
 )
 _PROGRAMS = ("/bin", "/lib", "/lib64", "/usr")  # of this machine: no image needs to be there
+_EMPTY_TAR = bytes(10240)
 _END_S = 60.0
 
 
@@ -50,15 +49,17 @@ class NothingStarts(Unavailable):
 
 
 def try_settings(text: str, program: list[str], folder: Path) -> None:
-    """Start a container as an engine with the daemon.json `text` does, and remove both. Raises
-    NothingStarts."""
+    """Start an engine with the daemon.json `text` in `folder`, run a container, and remove both.
+
+    Raises NothingStarts.
+    """
     settings = json.loads(text or "{}")
     kept = {key: settings[key] for key in HOW_CONTAINERS_RUN if key in settings}
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
     (folder / "daemon.json").write_text(json.dumps(kept))
     try:
-        with _engine(program, folder) as client:
+        with _run_engine(program, folder) as client:
             _run_container(client)
     except EngineError as error:
         raise NothingStarts(error.detail) from error
@@ -67,7 +68,7 @@ def try_settings(text: str, program: list[str], folder: Path) -> None:
 
 
 @contextmanager
-def _engine(program: list[str], folder: Path) -> Iterator[Client]:
+def _run_engine(program: list[str], folder: Path) -> Iterator[Client]:
     socket = f"unix://{folder}/sock"
     places = ("--data-root", folder / "data", "--exec-root", folder / "exec", "-H", socket)
     own = ("--config-file", folder / "daemon.json", "--pidfile", folder / "pid", *places)
@@ -76,29 +77,20 @@ def _engine(program: list[str], folder: Path) -> Iterator[Client]:
         engine = subprocess.Popen([*program, "daemon", *own, *no_network], stderr=log, stdout=log)
     try:
         client = Client(Endpoint(socket))
-        end_s = time.monotonic() + ANSWERS_S
-        while not answers(client):
-            if engine.poll() is not None or time.monotonic() > end_s:
-                raise NothingStarts(f"no engine with these settings: {_last_line(folder / 'log')}")
-            time.sleep(0.1)
+        if not await_answer(client, lambda: engine.poll() is not None):
+            lines = (folder / "log").read_text(errors="replace").strip().splitlines()
+            why = lines[-1] if lines else "it says nothing"
+            raise NothingStarts(f"no engine with these settings: {why}")
         yield client
     finally:
         engine.terminate()
         engine.wait(_END_S)
 
 
-def _last_line(log: Path) -> str:
-    return (log.read_text(errors="replace").strip().splitlines() or ["it says nothing"])[-1]
-
-
 def _run_container(client: Client) -> None:
-    archive = io.BytesIO()
-    tarfile.open(fileobj=archive, mode="w").close()
     headers = {"Content-Type": "application/x-tar"}
     query = [("fromSrc", "-"), ("repo", "trial")]
-    client.call(
-        "POST", "/images/create", query=query, headers=headers, body=archive.getvalue()
-    ).read()
+    client.call("POST", "/images/create", query=query, headers=headers, body=_EMPTY_TAR).read()
     binds = [f"{path}:{path}:ro" for path in _PROGRAMS if Path(path).exists()]
     body = {
         "Image": "trial",
@@ -111,4 +103,4 @@ def _run_container(client: Client) -> None:
         if status := client.post(f"/containers/{identifier}/wait")["StatusCode"]:
             raise NothingStarts(f"`true` ended with status {status}")
     finally:
-        client.delete(f"/containers/{identifier}", [("force", "1")])
+        remove_container(client, identifier)

@@ -1,7 +1,7 @@
 from pathlib import Path
 
 from sampan.linux.cgroups import CgroupLayout, Version
-from sampan.setup.cgroups import cgroup_findings
+from sampan.setup.cgroups import check_cgroups
 from sampan.setup.findings import Status
 
 ALL = ("memory", "cpu", "cpuset", "pids", "blkio", "devices", "freezer")
@@ -17,26 +17,26 @@ def v2(folder, controllers):
 
 
 def test_version_1_with_all_controllers_is_fine():
-    hierarchies, limits = cgroup_findings(v1(*ALL))
+    hierarchies, limits = check_cgroups(v1(*ALL))
     assert (hierarchies.status, hierarchies.found) == (Status.OK, "version 1")
     assert limits.status is Status.OK
 
 
 def test_version_1_without_devices_is_not():
-    hierarchies, _ = cgroup_findings(v1(*(name for name in ALL if name != "devices")))
+    hierarchies, _ = check_cgroups(v1(*(name for name in ALL if name != "devices")))
     assert hierarchies.status is Status.MISSING
     assert "devices" in hierarchies.found
 
 
 def test_a_controller_that_lacks_names_the_flags_that_need_it(tmp_path):
-    hierarchies, limits = cgroup_findings(v2(tmp_path, "cpu cpuset io pids"))
+    hierarchies, limits = check_cgroups(v2(tmp_path, "cpu cpuset io pids"))
     assert hierarchies.status is Status.OK
     assert (limits.status, limits.found) == (Status.OPTIONAL, "no controller memory")
     assert "--memory" in limits.why
 
 
 def test_without_a_mount_there_is_no_engine(tmp_path):
-    hierarchies, limits = cgroup_findings(CgroupLayout(Version.V2, {}, tmp_path / "none"))
+    hierarchies, limits = check_cgroups(CgroupLayout(Version.V2, {}, tmp_path / "none"))
     assert (hierarchies.status, hierarchies.found) == (Status.MISSING, "not mounted")
     assert limits.status is Status.OPTIONAL
 
@@ -46,6 +46,6 @@ def test_on_a_mixture_the_engine_moves_what_version_2_holds(tmp_path):
     layout = v1(
         *(name for name in ALL if name != "memory"), version=Version.HYBRID, unified=tmp_path
     )
-    hierarchies, limits = cgroup_findings(layout)
+    hierarchies, limits = check_cgroups(layout)
     assert "moves memory to version 1" in hierarchies.found
     assert (hierarchies.status, limits.status) == (Status.OK, Status.OK)

@@ -20,14 +20,14 @@ class Usage(NamedTuple):
     [("5.10.0-9-amd64", Status.MISSING), ("5.12.1", Status.OK), ("6.1.0-rc2+", Status.OK)],
 )
 def test_the_kernel_must_be_young_enough(release, status):
-    assert machine._kernel(release).status is status
+    assert machine._check_kernel_version(release).status is status
 
 
 def test_root_in_a_bare_container_is_not_enough(monkeypatch):
     monkeypatch.setattr(machine.os, "geteuid", lambda: 0)
-    assert machine.privileges(NO_CAPABILITY, FIRST).status is Status.MISSING
-    assert machine.privileges(ALL_CAPABILITIES, FIRST).status is Status.OK
-    mapped = machine.privileges(ALL_CAPABILITIES, "0 100000 65536\n")
+    assert machine.check_privileges(NO_CAPABILITY, FIRST).status is Status.MISSING
+    assert machine.check_privileges(ALL_CAPABILITIES, FIRST).status is Status.OK
+    mapped = machine.check_privileges(ALL_CAPABILITIES, "0 100000 65536\n")
     assert (mapped.status, mapped.found) == (Status.MISSING, "root of a user namespace only")
 
 
@@ -43,11 +43,11 @@ def test_root_in_a_bare_container_is_not_enough(monkeypatch):
 )
 def test_the_disk_needs_overlay_and_room(tmp_path, monkeypatch, free, answers, status):
     monkeypatch.setattr(machine.shutil, "disk_usage", lambda path: Usage(free))
-    found = machine.disk_finding(tmp_path / "not/yet", "ext4", answers)
+    found = machine.check_disk(tmp_path / "not/yet", "ext4", answers)
     assert found.status is status
     assert "ext4" in found.found
 
 
 def test_the_folder_that_exists_is_found(tmp_path):
-    assert machine.existing_folder(tmp_path / "a/b") == tmp_path
-    assert machine.existing_folder(Path("/")) == Path("/")
+    assert machine.find_existing_folder(tmp_path / "a/b") == tmp_path
+    assert machine.find_existing_folder(Path("/")) == Path("/")

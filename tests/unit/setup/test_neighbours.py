@@ -12,35 +12,35 @@ def test_a_socket_answers_while_somebody_listens(tmp_path):
     path = tmp_path / "s"
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(path))
-        assert not neighbours.answers(path)
+        assert not neighbours.is_listening(path)
         server.listen()
-        assert neighbours.answers(path)
-    assert not neighbours.answers(path)
+        assert neighbours.is_listening(path)
+    assert not neighbours.is_listening(path)
 
 
 def test_other_engines_are_known_by_socket_or_bridge(tmp_path, monkeypatch):
     monkeypatch.setattr(neighbours, "_SOCKETS", {"dockerd": tmp_path / "docker.sock"})
-    assert neighbours.engines(tmp_path) == []
+    assert neighbours.find_engines(tmp_path) == []
     (tmp_path / "docker0").touch()
-    assert neighbours.engines(tmp_path) == ["dockerd (its bridge docker0)"]
+    assert neighbours.find_engines(tmp_path) == ["dockerd (its bridge docker0)"]
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(tmp_path / "docker.sock"))
         server.listen()
-        assert neighbours.engines(tmp_path) == ["dockerd"]
+        assert neighbours.find_engines(tmp_path) == ["dockerd"]
         (tmp_path / "docker0").unlink()
         (tmp_path / "docker.sock").rename(tmp_path / "sampan.sock")
         (tmp_path / "docker.sock").symlink_to("sampan.sock")
-        assert neighbours.engines(tmp_path) == [], "this engine has taken dockerd's place"
+        assert neighbours.find_engines(tmp_path) == [], "this engine has taken dockerd's place"
 
 
 def test_subnets_dodge_the_routes_of_the_machine():
-    found = neighbours.subnets([ip_network("172.17.0.0/16")], ours=False)
+    found = neighbours.check_subnets([ip_network("172.17.0.0/16")], ours=False)
     assert (found.status, found.found) == (Status.OK, "room in 172.18.0.0/16")
 
 
 @pytest.mark.parametrize(("ours", "status"), [(False, Status.MISSING), (True, Status.OK)])
 def test_without_a_free_subnet_no_engine_starts(ours, status):
     everything = [ip_network(base) for base, _ in DEFAULT_ADDRESS_POOLS]
-    found = neighbours.subnets(everything, ours=ours)
+    found = neighbours.check_subnets(everything, ours=ours)
     assert found.status is status
     assert ours or "--bip" in found.remedy

@@ -19,7 +19,7 @@ def install(folder, name, words):
 
 
 def findings():
-    return {each.name: each for each in programs.program_findings("apt")}
+    return {each.name: each for each in programs.check_programs("apt")}
 
 
 def test_a_program_is_told_with_its_version(folder):
@@ -58,7 +58,7 @@ def test_a_runtime_can_be_too_old(folder):
     ],
 )
 def test_versions_are_numbers(program, said, expected):
-    assert programs.too_old(program, said) is expected
+    assert programs.is_too_old(program, said) is expected
 
 
 def test_a_program_that_says_nothing_is_there_all_the_same(folder):
@@ -67,5 +67,8 @@ def test_a_program_that_says_nothing_is_there_all_the_same(folder):
 
 
 def test_a_library_is_looked_for_by_loading_it():
-    assert programs.look(Need("c", "", library="libc.so.6")) == (True, "libc.so.6")
-    assert programs.look(Need("x", "", library="libnosuch.so.9")) == (False, "not installed")
+    assert programs.find_installed(Need("c", "", library="libc.so.6")) == (True, "libc.so.6")
+    assert programs.find_installed(Need("x", "", library="libnosuch.so.9")) == (
+        False,
+        "not installed",
+    )

@@ -22,8 +22,8 @@ def test_the_packaged_path_becomes_the_programs_own(tmp_path):
 
 def test_neither_service_hands_down_a_boundless_number_of_open_files():
     """Whatever the engine starts would inherit it: 2^30 on systemd."""
-    assert "\nLimitNOFILE=524288\n" in service.text_of("sampan.service", [PROGRAM])
-    assert " -n 524288 " in service.text_of("sampan.openrc", [PROGRAM])
+    assert "\nLimitNOFILE=524288\n" in service.render_file("sampan.service", [PROGRAM])
+    assert " -n 524288 " in service.render_file("sampan.openrc", [PROGRAM])
 
 
 def test_writing_again_changes_nothing(tmp_path):
@@ -34,7 +34,7 @@ def test_writing_again_changes_nothing(tmp_path):
 
 
 def test_a_program_of_several_words_is_quoted_for_systemd():
-    text = service.text_of("sampan.service", ["/my venv/100%/python", "-m", "sampan.cli"])
+    text = service.render_file("sampan.service", ["/my venv/100%/python", "-m", "sampan.cli"])
     assert '\nExecStart="/my venv/100%%/python" -m sampan.cli daemon -H fd://\n' in text
 
 

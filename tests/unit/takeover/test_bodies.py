@@ -1,17 +1,17 @@
 """What an engine is asked for, so that it has again what another one's inspect shows."""
 
 from sampan.takeover.bodies import (
-    Names,
-    container_body,
-    endpoints_of,
-    more_endpoints,
-    network_body,
+    IdTranslation,
     order_by_need,
     order_to_start,
-    volume_body,
+    render_container,
+    render_endpoints,
+    render_later_endpoints,
+    render_network,
+    render_volume,
 )
 
-NONE = Names({}, {})
+NONE = IdTranslation({}, {})
 
 
 def inspect(identifier="a" * 64, name="web", *, host=None, config=None, networks=None, **more):
@@ -45,13 +45,13 @@ def test_volumes_made_for_the_container_are_named_or_it_would_get_new_ones():
         "Binds": ["named:/named", "/srv:/srv:ro"],
         "Mounts": [{"Type": "volume", "Target": "/mount"}],
     }
-    made = container_body(inspect(host=host, Mounts=mounts), "nginx", NONE)["HostConfig"]
+    made = render_container(inspect(host=host, Mounts=mounts), "nginx", NONE)["HostConfig"]
     assert made["Binds"] == ["named:/named", "/srv:/srv:ro", "f00:/data", "0ff:/readonly:ro"]
     assert made["Mounts"] == [{"Type": "volume", "Target": "/mount", "Source": "ba5"}]
 
 
 def test_references_to_other_containers_and_networks_get_their_new_ids():
-    names = Names({"old": "new"}, {"4e7": "apps"})
+    names = IdTranslation({"old": "new"}, {"4e7": "apps"})
     host = {
         "NetworkMode": "container:old",
         "IpcMode": "container:old",
@@ -60,14 +60,14 @@ def test_references_to_other_containers_and_networks_get_their_new_ids():
         "Links": ["/db:/web/database"],
         "PortBindings": {"80/tcp": []},
     }
-    made = container_body(inspect(host=host), "nginx", names)
+    made = render_container(inspect(host=host), "nginx", names)
     assert made["HostConfig"]["NetworkMode"] == made["HostConfig"]["IpcMode"] == "container:new"
     assert made["HostConfig"]["PidMode"] == "host"
     assert made["HostConfig"]["VolumesFrom"] == ["new:ro", "byname"]
     assert made["HostConfig"]["Links"] == ["db:database"]
     assert made["Hostname"] == "", "the name and the ports are those of the other container"
     assert made["ExposedPorts"] is made["HostConfig"]["PortBindings"] is None
-    assert names.mode("4e7") == "apps"
+    assert names.translate_mode("4e7") == "apps"
 
 
 def test_only_what_was_asked_of_a_network_is_asked_again():
@@ -82,28 +82,32 @@ def test_only_what_was_asked_of_a_network_is_asked_again():
         "more": {"IPAMConfig": None, "Aliases": None, "IPAddress": "10.1.0.2"},
     }
     container = inspect(host={"NetworkMode": "apps"}, networks=networks)
-    asked = endpoints_of(container, NONE)["apps"]
+    asked = render_endpoints(container, NONE)["apps"]
     assert {key: value for key, value in asked.items() if value} == {
         "IPAMConfig": {"IPv4Address": "10.0.0.9"},
         "Aliases": ["database"],
     }
-    made = container_body(container, "nginx", NONE)
+    made = render_container(container, "nginx", NONE)
     assert list(made["NetworkingConfig"]["EndpointsConfig"]) == ["apps"]
-    assert list(more_endpoints(container, NONE)) == ["more"]
-    assert more_endpoints(inspect(networks={"bridge": {}}), NONE) == {}
+    assert list(render_later_endpoints(container, NONE)) == ["more"]
+    assert render_later_endpoints(inspect(networks={"bridge": {}}), NONE) == {}
 
 
 def test_the_default_runtime_is_the_new_engines_own():
     default, chosen = inspect(host={"Runtime": "runc"}), inspect(host={"Runtime": "runsc"})
-    assert container_body(default, "x", NONE, default_runtime="runc")["HostConfig"]["Runtime"] == ""
-    made = container_body(chosen, "x", NONE, default_runtime="runc")
+    assert (
+        render_container(default, "x", NONE, default_runtime="runc")["HostConfig"]["Runtime"] == ""
+    )
+    made = render_container(chosen, "x", NONE, default_runtime="runc")
     assert made["HostConfig"]["Runtime"] == "runsc"
 
 
 def test_a_network_is_asked_for_with_its_addresses():
     pool = {"Subnet": "10.0.0.0/24", "Gateway": "10.0.0.1", "AuxiliaryAddresses": None}
     network = {"Name": "apps", "Id": "x", "Driver": "bridge", "IPAM": {"Config": [pool]}}
-    body = network_body({**network, "Options": {"o": "1"}, "Labels": {"a": "b"}, "Scope": "local"})
+    body = render_network(
+        {**network, "Options": {"o": "1"}, "Labels": {"a": "b"}, "Scope": "local"}
+    )
     assert body["IPAM"]["Config"] == [{"Subnet": "10.0.0.0/24", "Gateway": "10.0.0.1"}]
     assert (body["Options"], body["Labels"]) == ({"o": "1"}, {"a": "b"})
 
@@ -128,5 +132,5 @@ def test_fixed_addresses_are_taken_before_others_are_given_out():
 
 def test_a_volume_comes_without_its_quota():
     options = {"type": "none", "device": "/srv", "o": "bind", "size": "5G"}
-    made = volume_body({"Name": "data", "Driver": "local", "Options": options})
+    made = render_volume({"Name": "data", "Driver": "local", "Options": options})
     assert made["DriverOpts"] == {"type": "none", "device": "/srv", "o": "bind"}

@@ -8,13 +8,13 @@ import pytest
 
 from sampan.client.errors import EngineError
 from sampan.takeover import making, moving_back, moving_in, processes
+from sampan.takeover.containers import start_again
 from sampan.takeover.inventory import ImageItem, Inventory, read_inventory
 from sampan.takeover.journal import JournalFile, NoRoom, Stage, TakeOverRuns
 from sampan.takeover.making import Maker
 from sampan.takeover.moving_back import MovingBack
 from sampan.takeover.moving_in import MovingIn
 from sampan.takeover.settings import withdraw_settings
-from sampan.takeover.stopping import start_again
 
 
 class Engine:
@@ -211,7 +211,7 @@ def test_a_volume_that_does_not_fit_leaves_no_part(monkeypatch, journal, tmp_pat
     ours = Engine({"/info": {"DockerRootDir": str(tmp_path)}})
     monkeypatch.setattr(ours, "post", lambda path, body: volume)
     ours.delete = ours.posted.append
-    monkeypatch.setattr(making.Mirror, "run", fill)
+    monkeypatch.setattr(making.TreeCopy, "run", fill)
     old = msgspec.structs.replace(inventory(), volumes=[volume])
     with pytest.raises(NoRoom, match=str(tmp_path)):
         Maker(ours, old, journal, Report(), made={}, images={}).bring_volumes(last=False)

@@ -13,7 +13,7 @@ from sampan.takeover.layers import (
     copy_upper,
     keep_changes,
     read_upper,
-    upper_of,
+    read_upper_path,
 )
 
 
@@ -55,7 +55,7 @@ def test_only_changes_are_kept_and_deletions_with_them(tmp_path):
 
 @pytest.mark.parametrize("container", [{}, {"GraphDriver": None}, {"GraphDriver": {"Data": None}}])
 def test_an_engine_may_not_say_where_changes_lie(container):
-    assert upper_of(container) is None
+    assert read_upper_path(container) is None
 
 
 def test_a_mount_tells_where_changes_lie(tmp_path):

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from sampan.linux.idmap import IdMap, IdRange
-from sampan.takeover.mirror import Mirror, translate_owners
+from sampan.takeover.mirror import TreeCopy, translate_owners
 
 
 @pytest.fixture
@@ -24,7 +24,7 @@ def names_in(folder):
 
 def mirror(trees):
     seen = []
-    Mirror(*trees, seen.append).run()
+    TreeCopy(*trees, seen.append).run()
     return sum(seen)
 
 
@@ -125,8 +125,8 @@ def test_owners_change_between_an_engine_that_shifts_them_and_one_that_does_not(
     os.chown(source / "file", 100033, 100034)
     os.chown(source / "link", 100005, 100005, follow_symlinks=False)
     ids = IdMap(ranges, ranges)
-    Mirror(source, target, lambda _: None, translate_owners(ids, None)).run()
-    Mirror(target, back, lambda _: None, translate_owners(None, ids)).run()
+    TreeCopy(source, target, lambda _: None, translate_owners(ids, None)).run()
+    TreeCopy(target, back, lambda _: None, translate_owners(None, ids)).run()
     found = [(one.lstat().st_uid, one.lstat().st_gid) for one in sorted(target.iterdir())]
     assert found == [(33, 34), (5, 5)]
     assert (back / "file").stat().st_uid == 100033
