@@ -1,6 +1,7 @@
 """`scripts/reliability`: rounds of faults against a private daemon; the report goes to stdout."""
 
 import argparse
+import logging
 import os
 import subprocess
 import sys
@@ -14,7 +15,7 @@ from sampan.linux import libc
 
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/reliability", description=__doc__)
-    rounds = ("kills", "disk", "power", "masses", "hub")
+    rounds = ("kills", "disk", "power", "masses", "hub", "stalls", "hub-stalls")
     parser.add_argument("rounds", nargs="*", metavar="round", help=f"{', '.join(rounds)} (all)")
     parser.add_argument("--kills", type=int, default=200, help="of the daemon")
     parser.add_argument("--load", type=int, default=20, help="containers while it is killed")
@@ -24,6 +25,8 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--execs", type=int, default=10_000)
     parser.add_argument("--clients", type=int, default=32, help="of the hub, for `hub`")
     parser.add_argument("--minutes", type=float, default=5, help="of the load on the hub")
+    parser.add_argument("--stalled", type=int, default=1000, help="clients of each kind")
+    parser.add_argument("--kind", action="append", default=[], help="only stalls with this word")
     parser.add_argument("--seed", type=int, default=1, help="of the random moments")
     parser.add_argument("--report", action="store_true", help="begin with machine and command")
     options = parser.parse_args()
@@ -39,6 +42,8 @@ def _works(options: argparse.Namespace) -> dict[str, Callable[[], Outcome]]:
     from integration.reliability.kills import kills
     from integration.reliability.masses import masses
     from integration.reliability.power_cut import cuts
+    from integration.reliability.stalled_engine import stall_engine
+    from integration.reliability.stalled_hub import stall_hub
 
     return {
         "kills": partial(kills, options.kills, options.load, options.seed),
@@ -46,6 +51,8 @@ def _works(options: argparse.Namespace) -> dict[str, Callable[[], Outcome]]:
         "power": partial(cuts, options.cuts, options.seed),
         "masses": partial(masses, options.containers, options.execs),
         "hub": partial(hub_load, options.clients, options.minutes * 60, options.seed),
+        "stalls": partial(stall_engine, options.stalled, kinds=options.kind),
+        "hub-stalls": partial(stall_hub, options.stalled, kinds=options.kind),
     }
 
 
@@ -81,6 +88,7 @@ def main() -> int:
     options = _arguments()
     if os.geteuid():
         sys.exit("scripts/reliability needs root: it starts a daemon of its own")
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
     _keep_mounts_to_ourselves()
     works, faults = _works(options), 0
     if options.report:

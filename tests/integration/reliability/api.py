@@ -1,23 +1,10 @@
 """The engine's HTTP API over its socket, where a client process per request would be too slow."""
 
-import http.client
 import json
-import socket
 from pathlib import Path
 from typing import Any
 
-from integration.harness import PATIENCE
-
-
-class _UnixConnection(http.client.HTTPConnection):
-    def __init__(self, path: Path, timeout_s: float) -> None:
-        super().__init__("localhost", timeout=timeout_s)
-        self._path = path
-
-    def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.settimeout(self.timeout)
-        self.sock.connect(str(self._path))
+from integration.harness import PATIENCE, UnixConnection
 
 
 class Api:
@@ -28,9 +15,11 @@ class Api:
         self._timeout_s = timeout_s
 
     def call(self, method: str, path: str, body: Any = None) -> tuple[int, bytes]:
-        connection = _UnixConnection(self._path, self._timeout_s)
+        connection = UnixConnection(self._path)
         try:
-            data = None if body is None else json.dumps(body)
+            connection.connect()
+            connection.sock.settimeout(self._timeout_s)
+            data = body if isinstance(body, bytes | None) else json.dumps(body)
             connection.request(method, path, data, {"Content-Type": "application/json"})
             answer = connection.getresponse()
             return answer.status, answer.read()

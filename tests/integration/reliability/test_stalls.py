@@ -1,0 +1,18 @@
+"""The rounds `stalls` and `hub-stalls`, reduced: more stalled clients than there are workers."""
+
+import pytest
+
+from integration.reliability.stalled_engine import stall_engine
+from integration.reliability.stalled_hub import stall_hub
+from sampan.lib.workers import WORKERS
+
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
+
+
+def test_stalled_clients_and_servers_hold_up_nobody_else_at_an_engine():
+    kinds = ("unread save", "unread cp", "logs -f", "half-sent", "half a blob", "git server")
+    assert stall_engine(WORKERS + 4, judges=False, kinds=kinds).faults == []
+
+
+def test_stalled_clients_and_servers_hold_up_nobody_else_at_a_hub():
+    assert stall_hub(WORKERS + 4, judges=False).faults == []
