@@ -9,26 +9,27 @@ import os
 
 from sampan.daemon.building import Building, make_builds
 from sampan.daemon.config import Config
-from sampan.daemon.container_files import make_file_routes
 from sampan.daemon.containers import Containers
 from sampan.daemon.core import Core
-from sampan.daemon.images import Images, make_images, registry_settings
+from sampan.daemon.images import Images, registry_settings
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.daemon.swarm_seat import Sought, SwarmSeat
+from sampan.engine.containers.io.archive import Archives
+from sampan.engine.containers.io.changes import Changes, ImageFromContainer
+from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.disk_usage import DiskUsages
 from sampan.engine.networks import Networks
 from sampan.lib.dataclass import dataclass
 from sampan.registry.client import Registries
 from sampan.registry.login import Logins
+from sampan.server.routers.container_files import ContainerFilesRouter
 from sampan.server.routers.disk_usage import DiskUsageRouter
 from sampan.server.routers.login import LoginRouter
 from sampan.server.routers.networks import NetworksRouter
-from sampan.server.routers.plugins import PluginsRouter
-from sampan.server.routers.refreshed import refreshed
 from sampan.server.routers.services import ServicesRouter
-from sampan.server.routers.swarm import SwarmRouter
+from sampan.server.routers.swarm import SwarmRouter, refresh_before
 from sampan.server.routers.swarm_files import SwarmFilesRouter
-from sampan.server.routers.unbuilt import unbuilt
+from sampan.server.routers.unsupported import make_refusals
 from sampan.server.routers.volumes import VolumesRouter
 from sampan.server.routes import Route
 
@@ -49,26 +50,25 @@ async def make_rest(
     """Also ends and removes what builds of an earlier daemon left."""
     await core.workers.run(core.storage.snapshots.check)  # nobody adds a layer before
     registries = Registries(registry_settings(core.config, dict(os.environ)))
-    images = make_images(core, registries)
+    images = Images(core, registries)
     builds = await make_builds(core, parts, images, registries)
     routes = [
-        *images.routes,
+        *images.make_routes(),
         *builds.routes,
-        *make_file_routes(core, parts, containers, images.committer),
+        *_make_file_routes(core, parts, containers, images.committer),
         *DiskUsageRouter(usage=_usage(core, parts, containers, images, builds)).routes(),
         *LoginRouter(logins=Logins(registries=registries)).routes(),
         *VolumesRouter(volumes=parts.volumes, sending=swarm).routes(),
-        *PluginsRouter().routes(),
         *_network_routes(core, parts, containers, swarm),
-        *refreshed(
-            Sought(swarm),
+        *refresh_before(
+            Sought(swarm).refresh,
             [
                 *SwarmRouter(swarm=swarm).routes(),
                 *ServicesRouter(swarm=swarm).routes(),
                 *SwarmFilesRouter(swarm=swarm).routes(),
             ],
         ),
-        *unbuilt(),
+        *make_refusals(),
     ]
     return Rest(images, registries, routes)
 
@@ -78,7 +78,7 @@ def _network_routes(
 ) -> list[Route]:
     networks = Networks(service=parts.network, containers=core.containers, events=core.events)
     router = NetworksRouter(networks=swarm.networks(networks), connector=containers.connections)
-    return list(refreshed(swarm, router.routes()))
+    return refresh_before(swarm.refresh, router.routes())
 
 
 def _usage(
@@ -95,3 +95,17 @@ def _usage(
         snapshots=storage.snapshots,
         workers=core.workers,
     )
+
+
+def _make_file_routes(
+    core: Core, parts: Mechanisms, containers: Containers, committer: ImageFromContainer
+) -> list[Route]:
+    shared, rootfs, remapping = core.shared, containers.rootfs, parts.remapping
+    views = RootViews(
+        **shared, rootfs=rootfs, remapping=remapping, volumes=containers.shifted_volumes
+    )
+    router = ContainerFilesRouter(
+        archives=Archives(**shared, views=views, remapping=remapping),
+        changes=Changes(**shared, rootfs=rootfs, images=committer, remapping=remapping),
+    )
+    return router.routes()

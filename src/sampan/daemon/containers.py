@@ -1,10 +1,9 @@
 """Wiring, part four: containers from create to remove, execs, and the routes of both."""
 
 import socket
-from functools import cached_property
+from pathlib import Path
 
 from sampan.daemon.config import Config
-from sampan.daemon.container_defaults import container_defaults
 from sampan.daemon.core import Core
 from sampan.daemon.listeners import find_own_socket
 from sampan.daemon.mechanisms import Mechanisms, name_settings
@@ -12,6 +11,7 @@ from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.create.host_binds import HostBinds
 from sampan.engine.containers.create.host_checks import RuntimeChecks
 from sampan.engine.containers.create.image_mounts import ImageMounts
+from sampan.engine.containers.create.resolve import SHM_SIZE_BYTES, Defaults
 from sampan.engine.containers.io.attach import Attacher
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.io.execs import Execs
@@ -41,14 +41,17 @@ from sampan.engine.containers.run.together import Together
 from sampan.engine.containers.run.update import Updater
 from sampan.engine.containers.run.volume_mounts import VolumeMounts
 from sampan.engine.containers.run.wait import Waiter
-from sampan.engine.containers.verb import Shared
 from sampan.engine.containers.views.inspect import Inspector
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
+from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
+from sampan.lib.textfile import decode_text
 from sampan.logs.journal import Journal
+from sampan.runtime.seccomp import check_profile
+from sampan.runtime.spec_builder import defaults as runtime_defaults
 from sampan.server.routers.attended import AttendedRouter
 from sampan.server.routers.container_io import ContainerIoRouter
 from sampan.server.routers.exec import ExecRouter
@@ -71,44 +74,52 @@ class Lifecycle:
     stats: Stats
 
 
-@dataclass(frozen=True, slots=True)
 class Containers:
-    """What other parts need of the containers."""
-
-    lister: Lister
-    restorer: Restorer
-    connections: Connections
-    lifecycle: Lifecycle
-    health: HealthChecks
-    stopper: Stopper
-    shared: Shared
-    rootfs: RootFilesystems
-    shifted_volumes: ShiftedVolumes
-    routes: list[Route]
-
-    def reconfigure(self, config: Config, parts: Mechanisms) -> None:
-        """Take over the reloaded defaults of containers."""
-        self.lifecycle.creator.defaults = container_defaults(config, parts)
-        self.stopper.timeout_s = config.default_stop_timeout
-
-
-class _Graph:
-    """The use cases in the order in which they need each other; thrown away after wiring."""
+    """The verbs on containers, made in the order in which they need each other."""
 
     def __init__(self, core: Core, parts: Mechanisms) -> None:
-        self.core = core
-        self.parts = parts
-        self.shared = Shared(
+        self._core, self._parts, self._shared = core, parts, core.shared
+        self._hub = AttachHub()
+        self._execs = Execs(**self._shared, facts=parts.facts)
+        self.health = HealthChecks(
             registry=core.containers,
-            live=core.live,
-            background=core.background,
-            paths=core.paths,
+            execs=self._execs,
             events=core.events,
+            background=core.background,
+        )
+        self._updater = Updater(**self._shared, layout=parts.layout, facts=parts.facts)
+        self._make_resources()
+        self._make_lifecycle()
+        self.health.reactions = self.stopper
+        self._inspector = Inspector(
+            **self._shared,
+            rootfs=self.rootfs,
+            images=core.storage.images,
+            exec_ids=self._execs.ids_of,
+            apparmor_supported=parts.facts.apparmor,
+        )
+        self.lister = Lister(
+            registry=core.containers,
+            images=core.storage.images,
+            workers=core.workers,
+            sizes=self._inspector.sizes,
+        )
+        self.connections = Connections(
+            registry=core.containers,
+            service=parts.network,
+            networking=self._networking,
+            files=self._etc_files,
             workers=core.workers,
         )
-        self.hub = AttachHub()
-        self.restarts = Restarts()
-        remapping = parts.remapping
+
+    def reconfigure(self, config: Config) -> None:
+        """Take over the reloaded defaults of containers."""
+        self.lifecycle.creator.defaults = _read_defaults(config, self._parts)
+        self.stopper.timeout_s = config.default_stop_timeout
+
+    def _make_resources(self) -> None:
+        """Make the providers of a container's mounts, network and files."""
+        core, parts, remapping = self._core, self._parts, self._parts.remapping
         self.shifted_volumes = ShiftedVolumes(
             store=parts.volume_store, pins=core.paths.rootfs_mounts
         )
@@ -119,7 +130,7 @@ class _Graph:
             is_shifted=self._is_shifted,
             group=remapping.userns.ids.root[1] if remapping.userns else 0,
         )
-        self.image_mounts = ImageMounts(
+        self._image_mounts = ImageMounts(
             images=core.storage.images,
             snapshots=core.storage.snapshots,
             leases=core.storage.leases,
@@ -127,132 +138,102 @@ class _Graph:
             workers=core.workers,
             remapping=remapping,
         )
-        self.shm = SharedMemory(paths=core.paths, workers=core.workers, remapping=remapping)
-        self.networking = Networking(
-            service=parts.network,
-            registry=core.containers,
-            events=core.events,
-            remapping=remapping,
+        self._shm = SharedMemory(paths=core.paths, workers=core.workers, remapping=remapping)
+        self._networking = Networking(
+            service=parts.network, registry=core.containers, events=core.events, remapping=remapping
         )
-        self.task_files = TaskFiles(paths=core.paths, runtimes=parts.runtimes)
-        self.execs = Execs(**self.shared, facts=parts.facts)
-        self.health = HealthChecks(
-            registry=core.containers,
-            execs=self.execs,
-            events=core.events,
-            background=core.background,
-        )
-        self._make_runs()
-        self._make_views()
+        self._etc_files = EtcFiles(paths=core.paths, names=name_settings(core.config))
 
     def _is_shifted(self, identifier: ContainerId) -> bool:
-        """Not while it's being made: what is written then is written to the disk."""
-        container = self.core.containers.find(identifier)
-        return container is not None and self.parts.remapping.of(container.host) is not None
+        """Return whether the container's files have remapped owners: not until it is created."""
+        container = self._core.containers.find(identifier)
+        return container is not None and self._parts.remapping.of(container.host) is not None
 
-    def _make_runs(self) -> None:
-        """Start, end and restart of processes."""
-        _core, parts = self.core, self.parts
-        self.resources = RunResources(
-            rootfs=self.rootfs,
-            images=self.image_mounts,
-            volumes=VolumeMounts(**self.shared, store=parts.volume_store),
-            networking=self.networking,
-            shm=self.shm,
+    def _make_lifecycle(self) -> None:
+        """Make the verbs that start, stop, remove and restore containers."""
+        core, parts, shared, rootfs = self._core, self._parts, self._shared, self.rootfs
+        restarts = Restarts()
+        task_files = TaskFiles(paths=core.paths, runtimes=parts.runtimes)
+        resources = RunResources(
+            rootfs=rootfs,
+            images=self._image_mounts,
+            volumes=VolumeMounts(**shared, store=parts.volume_store),
+            networking=self._networking,
+            shm=self._shm,
             tasks=parts.tasks,
-            task_files=self.task_files,
+            task_files=task_files,
         )
-        self.eraser = Eraser(**self.shared, hub=self.hub, rootfs=self.rootfs, volumes=parts.volumes)
-        self.exits = Exits(
-            **self.shared,
-            resources=self.resources,
-            restarts=self.restarts,
-            eraser=self.eraser,
+        eraser = Eraser(**shared, hub=self._hub, rootfs=rootfs, volumes=parts.volumes)
+        exits = Exits(
+            **shared, resources=resources, restarts=restarts, eraser=eraser, probes=self.health
+        )
+        starter = Starter(
+            **shared,
+            hub=self._hub,
+            resources=resources,
+            bundles=self._make_bundles(),
+            exits=exits,
+            eraser=eraser,
+            restarts=restarts,
             probes=self.health,
         )
-        self.starter = Starter(
-            **self.shared,
-            hub=self.hub,
-            resources=self.resources,
-            bundles=self.bundles(),
-            exits=self.exits,
-            eraser=self.eraser,
-            restarts=self.restarts,
-            probes=self.health,
+        self.stopper = stopper = Stopper(
+            **shared, restarts=restarts, starter=starter, timeout_s=core.config.default_stop_timeout
         )
-        self.stopper = Stopper(
-            **self.shared,
-            restarts=self.restarts,
-            starter=self.starter,
-            timeout_s=self.core.config.default_stop_timeout,
+        self.lifecycle = Lifecycle(
+            creator=self._make_creator(),
+            starter=starter,
+            stopper=stopper,
+            remover=Remover(
+                **shared, stopper=stopper, restarts=restarts, eraser=eraser, rootfs=rootfs
+            ),
+            logs=LogReading(**shared, journal=Journal()),
+            stats=Stats(**shared, layout=parts.layout),
         )
-        self.health.reactions = self.stopper
-
-    def _make_views(self) -> None:
-        core = self.core
-        self.inspector = Inspector(
-            **self.shared,
-            rootfs=self.rootfs,
-            images=core.storage.images,
-            exec_ids=self.execs.ids_of,
-            apparmor_supported=self.parts.facts.apparmor,
-        )
-        self.lister = Lister(
-            registry=core.containers,
-            images=core.storage.images,
-            workers=core.workers,
-            sizes=self.inspector.sizes,
+        self.restorer = Restorer(
+            **shared,
+            tasks=parts.tasks,
+            task_files=task_files,
+            exits=exits,
+            eraser=eraser,
+            starter=starter,
+            networking=self._networking,
+            rootfs=rootfs,
+            shm=self._shm,
+            images=self._image_mounts,
+            volumes=parts.volume_store,
+            updater=self._updater,
         )
 
-    def bundles(self) -> Bundles:
-        core, parts = self.core, self.parts
+    def _make_bundles(self) -> Bundles:
+        core, parts = self._core, self._parts
+        ulimits = core.config.default_ulimits.items()
         return Bundles(
             registry=core.containers,
-            networking=self.networking,
-            files=EtcFiles(paths=core.paths, names=name_settings(core.config)),
+            networking=self._networking,
+            files=self._etc_files,
             paths=core.paths,
             facts=parts.facts,
             seccomp=SeccompChoice(facts=parts.facts, programs=parts.programs),
             workers=core.workers,
             init_path=parts.init_path,
             default_ulimits=tuple(
-                Ulimit(Name=name, Soft=soft, Hard=hard)
-                for name, (soft, hard) in core.config.default_ulimits.items()
+                Ulimit(Name=name, Soft=soft, Hard=hard) for name, (soft, hard) in ulimits
             ),
             remapping=parts.remapping,
             volumes=self.shifted_volumes,
         )
 
-    def restorer(self) -> Restorer:
-        return Restorer(
-            **self.shared,
-            tasks=self.parts.tasks,
-            task_files=self.task_files,
-            exits=self.exits,
-            eraser=self.eraser,
-            starter=self.starter,
-            networking=self.networking,
-            rootfs=self.rootfs,
-            shm=self.shm,
-            images=self.image_mounts,
-            volumes=self.parts.volume_store,
-            updater=self.updater(),
-        )
-
-    def updater(self) -> Updater:
-        return Updater(**self.shared, layout=self.parts.layout, facts=self.parts.facts)
-
-    @cached_property
-    def creator(self) -> Creator:
-        core, parts = self.core, self.parts
+    def _make_creator(self) -> Creator:
+        core, parts = self._core, self._parts
         return Creator(
-            **self.shared,
+            **self._shared,
             images=core.storage.images,
             rootfs=self.rootfs,
-            image_mounts=self.image_mounts,
+            image_mounts=self._image_mounts,
             volumes=parts.volumes,
             volume_store=parts.volume_store,
-            networking=self.networking,
+            networking=self._networking,
             host_binds=HostBinds(
                 data_root=core.instance.data_root,
                 exec_root=core.instance.exec_root,
@@ -261,101 +242,74 @@ class _Graph:
             checks=RuntimeChecks(
                 facts=parts.facts, runtimes=parts.runtimes, remapping=parts.remapping
             ),
-            defaults=container_defaults(core.config, parts),
+            defaults=_read_defaults(core.config, parts),
             hostname=socket.gethostname(),
             warm_up=parts.tasks.warm_up,
             remapping=parts.remapping,
         )
 
-    def remover(self) -> Remover:
-        return Remover(
-            **self.shared,
-            stopper=self.stopper,
-            restarts=self.restarts,
-            eraser=self.eraser,
-            rootfs=self.rootfs,
+    def make_routes(self) -> list[Route]:
+        shared, verbs = self._shared, self.lifecycle
+        creator, starter, waiter = verbs.creator, verbs.starter, Waiter(**shared)
+        attacher = Attacher(**shared, hub=self._hub, logs=verbs.logs)
+        lifecycle = LifecycleRouter(
+            creator=creator,
+            starter=starter,
+            stopper=verbs.stopper,
+            pauser=Pauser(**shared),
+            remover=verbs.remover,
+            waiter=waiter,
+            renamer=Renamer(**shared, networking=self._networking),
+            updater=self._updater,
         )
-
-    def logs(self) -> LogReading:
-        return LogReading(**self.shared, journal=Journal())
-
-    def use_cases(self) -> Lifecycle:
-        stats = Stats(**self.shared, layout=self.parts.layout)
-        return Lifecycle(
-            self.creator, self.starter, self.stopper, self.remover(), self.logs(), stats
+        top = Top(**shared, layout=self._parts.layout)
+        inspection = InspectionRouter(
+            lister=self.lister, inspector=self._inspector, processes=top, sampler=verbs.stats
         )
-
-    # --- routers ----------------------------------------------------------------------------
-
-    def together(self) -> TogetherRouter:
-        together = Together(
-            registry=self.core.containers, creator=self.creator, starter=self.starter
-        )
-        return TogetherRouter(together=together)
-
-    def lifecycle(self) -> LifecycleRouter:
-        return LifecycleRouter(
-            creator=self.creator,
-            starter=self.starter,
-            stopper=self.stopper,
-            pauser=Pauser(**self.shared),
-            remover=self.remover(),
-            waiter=Waiter(**self.shared),
-            renamer=Renamer(**self.shared, networking=self.networking),
-            updater=self.updater(),
-        )
-
-    def attended(self) -> AttendedRouter:
-        attendance = Attendance(
-            creator=self.creator,
-            attacher=self.attacher(),
-            waiter=Waiter(**self.shared),
-            starter=self.starter,
-        )
-        return AttendedRouter(attendance=attendance)
-
-    def inspection(self) -> InspectionRouter:
-        layout = self.parts.layout
-        return InspectionRouter(
-            lister=self.lister,
-            inspector=self.inspector,
-            processes=Top(**self.shared, layout=layout),
-            sampler=Stats(**self.shared, layout=layout),
-        )
-
-    def attacher(self) -> Attacher:
-        return Attacher(**self.shared, hub=self.hub, logs=self.logs())
-
-    def io(self) -> ContainerIoRouter:
-        return ContainerIoRouter(attacher=self.attacher(), logs=self.logs())
+        together = Together(registry=self._core.containers, creator=creator, starter=starter)
+        attendance = Attendance(creator=creator, attacher=attacher, waiter=waiter, starter=starter)
+        return [
+            *lifecycle.routes(),
+            *TogetherRouter(together=together).routes(),
+            *AttendedRouter(attendance=attendance).routes(),
+            *inspection.routes(),
+            *ContainerIoRouter(attacher=attacher, logs=verbs.logs).routes(),
+            *ExecRouter(execs=self._execs).routes(),
+        ]
 
 
-def make_containers(core: Core, parts: Mechanisms) -> Containers:
-    graph = _Graph(core, parts)
-    connections = Connections(
-        registry=core.containers,
-        service=parts.network,
-        networking=graph.networking,
-        files=EtcFiles(paths=core.paths, names=name_settings(core.config)),
-        workers=core.workers,
+def _read_defaults(config: Config, parts: Mechanisms) -> Defaults:
+    """Return the settings that containers get unless they ask for others."""
+    found = runtime_defaults()
+    unified = parts.layout.docker_version == "2"
+    cgroupns = config.default_cgroupns_mode or ("private" if unified else "host")
+    return Defaults(
+        runtime=parts.runtimes.default,
+        log_driver=config.log_driver,
+        log_options=config.log_opts,
+        cgroupns_mode=cgroupns,
+        privileged_cgroupns_mode=cgroupns if unified else "host",
+        cgroup_parent=config.cgroup_parent,
+        ipc_mode=config.default_ipc_mode or "private",
+        shm_size_bytes=config.default_shm_size or SHM_SIZE_BYTES,
+        init=config.init,
+        security_options=_security_options(config),
+        masked_paths=tuple(found["masked_paths"]),
+        readonly_paths=tuple(found["readonly_paths"]),
     )
-    routes = [
-        *graph.lifecycle().routes(),
-        *graph.together().routes(),
-        *graph.attended().routes(),
-        *graph.inspection().routes(),
-        *graph.io().routes(),
-        *ExecRouter(execs=graph.execs).routes(),
-    ]
-    return Containers(
-        lister=graph.lister,
-        restorer=graph.restorer(),
-        connections=connections,
-        lifecycle=graph.use_cases(),
-        health=graph.health,
-        stopper=graph.stopper,
-        shared=graph.shared,
-        rootfs=graph.rootfs,
-        shifted_volumes=graph.shifted_volumes,
-        routes=routes,
-    )
+
+
+def _security_options(config: Config) -> tuple[str, ...]:
+    """Raises InvalidArgument for a seccomp profile that can't be used."""
+    options = ["no-new-privileges"] if config.no_new_privileges else []
+    profile = config.seccomp_profile
+    if profile == "unconfined":
+        options.append("seccomp=unconfined")
+    elif profile not in {"", "builtin"}:
+        try:
+            text = decode_text(Path(profile).read_bytes())
+            check_profile(text)
+        except (OSError, ValueError, InvalidArgument) as error:
+            raise InvalidArgument(f"opening seccomp profile ({profile}) failed: {error}") from error
+        options.append(f"seccomp={text}")
+    return tuple(options)

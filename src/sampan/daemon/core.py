@@ -1,16 +1,73 @@
 """Wiring, part two: what all use cases share."""
 
-from sampan.daemon.adapters import ContainerImageUsers
+from collections.abc import Sequence
+
 from sampan.daemon.config import Config
 from sampan.daemon.instance import Instance
-from sampan.daemon.storage import Storage
 from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.registry import KIND, ContainerRegistry
+from sampan.engine.containers.verb import Shared
 from sampan.engine.events import EventLog
+from sampan.engine.images.users import ImageUser
+from sampan.engine.info import Tally
 from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import Workers
+from sampan.oci.digest import Digest
+from sampan.store.content import ContentStore
 from sampan.store.gc import Collector
+from sampan.store.images import ImageStore
+from sampan.store.leases import Leases
+from sampan.store.metadata import Database, Documents
+from sampan.store.snapshots import Snapshotter
+from sampan.store.unpack import Unpacker
+
+
+@dataclass(frozen=True, slots=True)
+class Storage:
+    database: Database
+    content: ContentStore
+    snapshots: Snapshotter
+    images: ImageStore
+    leases: Leases
+    unpacker: Unpacker
+
+    def documents(self, kind: str) -> Documents:
+        return Documents(self.database, kind)
+
+
+def open_storage(instance: Instance) -> Storage:
+    """Blocks. Nothing else may use the data root yet: what no record names is removed."""
+    for path in (instance.data_root, instance.containers, instance.temporary):
+        path.mkdir(parents=True, exist_ok=True, mode=0o710)
+    instance.exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
+    database = Database(instance.database)
+    content = ContentStore(instance.content)
+    content.clean_ingest()
+    content.clean_partial()
+    snapshots = Snapshotter(instance.snapshots, database)
+    snapshots.clean()
+    return Storage(
+        database=database,
+        content=content,
+        snapshots=snapshots,
+        images=ImageStore(database, content),
+        leases=Leases(),
+        unpacker=Unpacker(content, snapshots),
+    )
+
+
+class ContainerImageUsers:
+    """Which containers use an image (engine.images.users.ImageUsers), from the registry."""
+
+    def __init__(self, registry: ContainerRegistry) -> None:
+        self._registry = registry
+
+    def users_of(self, image: Digest) -> Sequence[ImageUser]:
+        return [
+            ImageUser(container.id, container.state.running)
+            for container in self._registry.using_image(image)
+        ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +83,18 @@ class Core:
     paths: ContainerPaths
     image_users: ContainerImageUsers
     collector: Collector
+
+    @property
+    def shared(self) -> Shared:
+        """The arguments that every verb on containers takes."""
+        return Shared(
+            registry=self.containers,
+            live=self.live,
+            background=self.background,
+            paths=self.paths,
+            events=self.events,
+            workers=self.workers,
+        )
 
 
 async def make_core(
@@ -54,5 +123,24 @@ async def make_core(
             by_systemd=groups_by_systemd,
         ),
         image_users=ContainerImageUsers(registry),
-        collector=storage.collector(registry.claimed),
+        collector=Collector(
+            content=storage.content,
+            snapshotter=storage.snapshots,
+            images=storage.images,
+            leases=storage.leases,
+            active=registry.claimed,
+        ),
+    )
+
+
+def count_objects(registry: ContainerRegistry, images: ImageStore) -> Tally:
+    """Count containers and images for /info. An image for several platforms counts once."""
+    states = [container.state for container in registry.list()]
+    paused = sum(state.paused for state in states)
+    running = sum(state.running for state in states)
+    return Tally(
+        running=running - paused,
+        paused=paused,
+        stopped=len(states) - running,
+        images=len(images.identifiers() - images.tops.companions()),
     )

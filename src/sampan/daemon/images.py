@@ -21,7 +21,6 @@ from sampan.engine.images.search import ImageSearch
 from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.tag import Tagger
 from sampan.engine.images.tar import Importer, Loader, Saver
-from sampan.lib.dataclass import dataclass
 from sampan.lib.proxies import read_proxies
 from sampan.registry.client import Registries
 from sampan.registry.resolver import Resolver
@@ -33,20 +32,6 @@ from sampan.store.oci_load import ImageLoader
 from sampan.store.oci_save import ImageSaver
 
 CERTIFICATES = Path("/etc/docker/certs.d")  # where users of registries keep them already
-
-
-@dataclass(frozen=True, slots=True)
-class Images:
-    """What other parts need of the images."""
-
-    listing: ImageListing
-    puller: Puller
-    tagger: Tagger
-    pusher: Pusher
-    committer: ContainerCommit
-    saver: Saver
-    loader: Loader
-    routes: list[Route]
 
 
 def registry_settings(config: Config, environment: dict[str, str]) -> RegistrySettings:
@@ -63,160 +48,118 @@ def registry_settings(config: Config, environment: dict[str, str]) -> RegistrySe
     )
 
 
-def make_images(core: Core, registries: Registries) -> Images:
-    storage, workers = core.storage, core.workers
-    events = ImageEvents(core.events)
-    tagger = Tagger(images=storage.images, events=events, workers=workers)
-    listing = ImageListing(
-        images=storage.images,
-        platforms=_platforms(core),
-        steps=BuildSteps(storage.documents("buildcache")),
-        snapshots=storage.snapshots,
-        users=core.image_users,
-        workers=workers,
-    )
-    puller = Puller(
-        images=storage.images,
-        content=storage.content,
-        snapshots=storage.snapshots,
-        unpacker=storage.unpacker,
-        leases=storage.leases,
-        resolver=Resolver(registries),
-        events=events,
-        workers=workers,
-    )
-    pusher = Pusher(
-        images=storage.images,
-        content=storage.content,
-        leases=storage.leases,
-        registries=registries,
-        pushed=PushedBlobs(storage.documents("pushed")),
-        events=events,
-        workers=workers,
-    )
-    layers = LayerAdder(
-        images=storage.images,
-        content=storage.content,
-        snapshots=storage.snapshots,
-        leases=storage.leases,
-        workers=workers,
-    )
-    committer = ContainerCommit(
-        images=storage.images,
-        snapshots=storage.snapshots,
-        layers=layers,
-        tagger=tagger,
-        events=events,
-        workers=workers,
-    )
-    saver, loader = _archives(core, events)
-    routes = [
-        *_image_router(core, registries, listing, tagger, events).routes(),
-        *_transfers(
-            core,
-            puller=puller,
-            pusher=pusher,
-            importer=_importer(core, tagger, layers, events),
-            saver=saver,
-            loader=loader,
-        ).routes(),
-    ]
-    return Images(listing, puller, tagger, pusher, committer, saver, loader, routes)
+class Images:
+    """The verbs on images, made in the order in which they need each other."""
 
+    def __init__(self, core: Core, registries: Registries) -> None:
+        self._core, self._registries = core, registries
+        storage, workers = core.storage, core.workers
+        images, content, snapshots = storage.images, storage.content, storage.snapshots
+        self._events = events = ImageEvents(core.events)
+        self._steps = BuildSteps(storage.documents("buildcache"))
+        self._platforms = PlatformViews(images=images, content=content, users=core.image_users)
+        self._layers = LayerAdder(
+            images=images,
+            content=content,
+            snapshots=snapshots,
+            leases=storage.leases,
+            workers=workers,
+        )
+        self.tagger = Tagger(images=images, events=events, workers=workers)
+        self.listing = ImageListing(
+            images=images,
+            platforms=self._platforms,
+            steps=self._steps,
+            snapshots=snapshots,
+            users=core.image_users,
+            workers=workers,
+        )
+        self.puller = Puller(
+            images=images,
+            content=content,
+            snapshots=snapshots,
+            unpacker=storage.unpacker,
+            leases=storage.leases,
+            resolver=Resolver(registries),
+            events=events,
+            workers=workers,
+        )
+        self.pusher = Pusher(
+            images=images,
+            content=content,
+            leases=storage.leases,
+            registries=registries,
+            pushed=PushedBlobs(storage.documents("pushed")),
+            events=events,
+            workers=workers,
+        )
+        self.committer = ContainerCommit(
+            images=images,
+            snapshots=snapshots,
+            layers=self._layers,
+            tagger=self.tagger,
+            events=events,
+            workers=workers,
+        )
+        self.saver = Saver(
+            images=images,
+            saver=ImageSaver(content),
+            content=content,
+            events=events,
+            workers=workers,
+        )
+        loader = ImageLoader(
+            content=content,
+            snapshotter=snapshots,
+            images=images,
+            unpacker=storage.unpacker,
+            leases=storage.leases,
+        )
+        self.loader = Loader(loader=loader, images=images, events=events)
 
-def _image_router(
-    core: Core,
-    registries: Registries,
-    listing: ImageListing,
-    tagger: Tagger,
-    events: ImageEvents,
-) -> ImagesRouter:
-    storage, workers = core.storage, core.workers
-    remover = ImageRemover(
-        images=storage.images,
-        snapshots=storage.snapshots,
-        users=core.image_users,
-        events=events,
-        garbage=core.collector,
-        workers=workers,
-    )
-    pruner = ImagePruner(
-        images=storage.images,
-        remover=remover,
-        steps=BuildSteps(storage.documents("buildcache")),
-        users=core.image_users,
-        events=events,
-        workers=workers,
-    )
-    return ImagesRouter(
-        listing=listing,
-        inspector=_inspector(core),
-        tagger=tagger,
-        remover=remover,
-        pruner=pruner,
-        searcher=ImageSearch(registries=registries),
-        distribution=DistributionInspector(resolver=Resolver(registries)),
-    )
-
-
-def _importer(core: Core, tagger: Tagger, layers: LayerAdder, events: ImageEvents) -> Importer:
-    return Importer(
-        layers=layers,
-        archives=RemoteArchives(),
-        tagger=tagger,
-        events=events,
-        workers=core.workers,
-    )
-
-
-def _archives(core: Core, events: ImageEvents) -> tuple[Saver, Loader]:
-    storage, workers = core.storage, core.workers
-    saver = Saver(
-        images=storage.images,
-        saver=ImageSaver(storage.content),
-        content=storage.content,
-        events=events,
-        workers=workers,
-    )
-    loader = ImageLoader(
-        content=storage.content,
-        snapshotter=storage.snapshots,
-        images=storage.images,
-        unpacker=storage.unpacker,
-        leases=storage.leases,
-    )
-    return saver, Loader(loader=loader, images=storage.images, events=events)
-
-
-def _transfers(
-    core: Core,
-    *,
-    puller: Puller,
-    pusher: Pusher,
-    importer: Importer,
-    saver: Saver,
-    loader: Loader,
-) -> TransfersRouter:
-    return TransfersRouter(
-        puller=puller,
-        importer=importer,
-        pusher=pusher,
-        loader=loader,
-        saver=saver,
-        inspector=_inspector(core),
-    )
-
-
-def _inspector(core: Core) -> ImageInspector:
-    storage = core.storage
-    return ImageInspector(
-        images=storage.images,
-        platforms=_platforms(core),
-        snapshots=storage.snapshots,
-        workers=core.workers,
-    )
-
-
-def _platforms(core: Core) -> PlatformViews:
-    storage = core.storage
-    return PlatformViews(images=storage.images, content=storage.content, users=core.image_users)
+    def make_routes(self) -> list[Route]:
+        core, events, workers = self._core, self._events, self._core.workers
+        images, snapshots, users = core.storage.images, core.storage.snapshots, core.image_users
+        remover = ImageRemover(
+            images=images,
+            snapshots=snapshots,
+            users=users,
+            events=events,
+            garbage=core.collector,
+            workers=workers,
+        )
+        pruner = ImagePruner(
+            images=images,
+            remover=remover,
+            steps=self._steps,
+            users=users,
+            events=events,
+            workers=workers,
+        )
+        inspector = ImageInspector(
+            images=images, platforms=self._platforms, snapshots=snapshots, workers=workers
+        )
+        importer = Importer(
+            layers=self._layers,
+            archives=RemoteArchives(),
+            tagger=self.tagger,
+            events=events,
+            workers=workers,
+        )
+        names = ImagesRouter(
+            listing=self.listing,
+            inspector=inspector,
+            tagger=self.tagger,
+            remover=remover,
+            pruner=pruner,
+            searcher=ImageSearch(registries=self._registries),
+            distribution=DistributionInspector(resolver=Resolver(self._registries)),
+        )
+        transfers = TransfersRouter(
+            puller=self.puller,
+            importer=importer,
+            pusher=self.pusher,
+            loader=self.loader,
+            saver=self.saver,
+        )
+        return [*names.routes(), *transfers.routes()]

@@ -6,6 +6,7 @@ any more is replaced; one that is answered is left alone.
 """
 
 import grp
+import ipaddress
 import logging
 import os
 import socket
@@ -13,7 +14,6 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.daemon import addresses
 from sampan.errors import Conflict, InvalidArgument, SystemFailed, Unavailable
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
@@ -23,6 +23,8 @@ log = logging.getLogger(__name__)
 GROUPS = ("docker", "sampan")  # the first that exists owns the socket
 SOCKET_MODE = 0o660
 BACKLOG = 512
+PLAIN_PORT = 2375
+TLS_PORT = 2376
 SYSTEMD_FIRST = 3  # sd_listen_fds(3)
 
 
@@ -53,14 +55,30 @@ class Listeners:
             listener.close()
 
 
-def open_tcp(address: str) -> socket.socket:
-    """`HOST:PORT`. Raises Unavailable."""
-    return _tcp(address, addresses.PLAIN_PORT)
+def add_scheme(host: str) -> str:
+    """An address without one is TCP's, as dockerd reads `-H 0.0.0.0:2376`."""
+    return host if "://" in host or not host else f"tcp://{host}"
 
 
-def open_listeners(
-    hosts: tuple[str, ...], group: str, *, tcp_port: int = addresses.PLAIN_PORT
-) -> Listeners:
+def split_address(address: str, *, default_port: int = PLAIN_PORT) -> tuple[str, str]:
+    """Host and port of what follows `tcp://`; no host means this machine only."""
+    host, colon, port = address.rpartition(":")
+    if not colon or port.endswith("]"):
+        host, port = address, str(default_port)
+    return host.strip("[]") or "127.0.0.1", port or str(default_port)
+
+
+def is_local(host: str) -> bool:
+    """Only programs on this machine can connect. Names other than localhost may mean anything."""
+    if host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
+def open_listeners(hosts: tuple[str, ...], group: str, *, tcp_port: int = PLAIN_PORT) -> Listeners:
     """Bind all of `hosts`; `tcp_port` is for those without one. All or none."""
     sockets: list[socket.socket] = []
     files: list[Path] = []
@@ -72,7 +90,7 @@ def open_listeners(
                     sockets.append(_unix(Path(rest), group))
                     files.append(Path(rest))
                 case "tcp":
-                    sockets.append(_tcp(rest, tcp_port))
+                    sockets.append(open_tcp(rest, tcp_port))
                 case _:
                     sockets.extend(_systemd())
     except BaseException:
@@ -157,8 +175,9 @@ def _group_id(group: str, path: Path) -> int:
     return 0
 
 
-def _tcp(address: str, default_port: int) -> socket.socket:
-    host, port = addresses.split(address, default_port=default_port)
+def open_tcp(address: str, default_port: int = PLAIN_PORT) -> socket.socket:
+    """Listen on `HOST:PORT`. Raises Unavailable."""
+    host, port = split_address(address, default_port=default_port)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listener = socket.socket(family, socket.SOCK_STREAM)
     try:

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from sampan.daemon import addresses
 from sampan.daemon.checking import check
 from sampan.daemon.config import DEFAULT_CONFIG_FILE, SETTINGS, Config
 from sampan.daemon.dockerd_settings import FIXED_BY_KEY, RENAMED, check_fixed
 from sampan.daemon.flags import parse_arguments
+from sampan.daemon.listeners import add_scheme
 from sampan.daemon.settings import Kind
 from sampan.daemon.values import NotTextual, read_json
 from sampan.errors import InvalidArgument
@@ -141,5 +141,5 @@ def _build(values: Mapping[str, Any]) -> Config:
         if name in shaped:
             shaped[name] = Path(shaped[name])
     if "hosts" in shaped:
-        shaped["hosts"] = tuple(map(addresses.with_scheme, shaped["hosts"]))
+        shaped["hosts"] = tuple(map(add_scheme, shaped["hosts"]))
     return Config(**shaped)

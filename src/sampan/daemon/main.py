@@ -18,16 +18,17 @@ import resource
 import signal
 import socket
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from sampan.daemon import addresses, flags, tls
+from sampan.daemon import flags, tls
 from sampan.daemon.claims import Pidfile, RootLock
 from sampan.daemon.config import Config
 from sampan.daemon.detaching import detach
 from sampan.daemon.instance import Instance, derive
-from sampan.daemon.listeners import Listeners, open_listeners
+from sampan.daemon.listeners import PLAIN_PORT, TLS_PORT, Listeners, open_listeners
 from sampan.daemon.loading import load
 from sampan.errors import Internal, SampanError, Unsupported
 from sampan.lib import log as logs
@@ -47,6 +48,7 @@ log = logging.getLogger("sampan.daemon")
 
 EXIT_USAGE = 125  # dockerd's status for a bad command line
 EXIT_FAILURE = 1
+LOOKUP_THREADS = 256  # asyncio's own few would all wait for one name server that doesn't answer
 HINT = "`sampan setup` says what this machine lacks"
 
 
@@ -116,7 +118,7 @@ def _run(config: Config, words: list[str]) -> None:
     _check_selinux(config)
     tls.check_exposure(config)
     context = tls.server_context(config)
-    tcp_port = addresses.TLS_PORT if context else addresses.PLAIN_PORT
+    tcp_port = TLS_PORT if context else PLAIN_PORT
     os.umask(0o022)
     share_one_heap()
     _raise_file_limit()
@@ -182,6 +184,7 @@ async def _serve(config: Config, instance: Instance, doors: _Doors, words: list[
 
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
+    loop.set_default_executor(ThreadPoolExecutor(LOOKUP_THREADS, "lookup"))
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, _stop, stop, number)
     async with Daemon(config, instance) as daemon:

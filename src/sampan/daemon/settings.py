@@ -44,16 +44,6 @@ class Setting:
     live: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class _Declared:
-    about: str
-    kind: Kind
-    flag: str | None
-    key: str | None
-    short: str
-    live: bool
-
-
 def setting(
     default: Any,
     about: str,
@@ -65,14 +55,19 @@ def setting(
     live: bool = False,
 ) -> Any:
     """A field of Config. A `default` that is a class is called for each record."""
-    declared = _Declared(about, kind or _kind_of(default), flag, key, short, live)
-    metadata = {"setting": declared}
+
+    def describe(name: str) -> Setting:
+        dashed = name.replace("_", "-")
+        names = (dashed if flag is None else flag, dashed if key is None else key)
+        return Setting(*names, kind or _infer_kind(default), name, about, short, live)
+
+    metadata = {"describe": describe}
     if isinstance(default, type):
         return field(default_factory=default, metadata=metadata)
     return field(default=default, metadata=metadata)
 
 
-def _kind_of(default: Any) -> Kind:
+def _infer_kind(default: Any) -> Kind:
     match default:
         case bool():
             return Kind.BOOLEAN
@@ -85,21 +80,4 @@ def _kind_of(default: Any) -> Kind:
 
 def declared_in(record: type) -> tuple[Setting, ...]:
     """The settings of a dataclass, in its order."""
-    found = []
-    for each in fields(record):
-        declared: _Declared = each.metadata["setting"]
-        dashed = each.name.replace("_", "-")
-        flag = dashed if declared.flag is None else declared.flag
-        key = dashed if declared.key is None else declared.key
-        found.append(
-            Setting(
-                flag,
-                key,
-                declared.kind,
-                each.name,
-                declared.about,
-                declared.short,
-                declared.live,
-            )
-        )
-    return tuple(found)
+    return tuple(each.metadata["describe"](each.name) for each in fields(record))

@@ -17,8 +17,8 @@ import ssl
 from collections.abc import Iterable
 from pathlib import Path
 
-from sampan.daemon.addresses import is_local, split
 from sampan.daemon.config import Config
+from sampan.daemon.listeners import is_local, split_address
 from sampan.errors import InvalidArgument
 
 
@@ -48,7 +48,7 @@ def check_exposure(config: Config, addresses: Iterable[tuple[str, int]] = ()) ->
         return
     for host in config.hosts:
         scheme, _, rest = host.partition("://")
-        if scheme == "tcp" and not is_local(split(rest)[0]):
+        if scheme == "tcp" and not is_local(split_address(rest)[0]):
             raise Exposed(rest, encrypted=encrypted)
     for address, port in addresses:
         if not is_local(address):

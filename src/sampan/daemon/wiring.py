@@ -14,13 +14,12 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 from sampan.daemon import tls
-from sampan.daemon.adapters import Tallies
 from sampan.daemon.cgroup_driver import SYSTEMD, choose_driver
 from sampan.daemon.claims import engine_id
 from sampan.daemon.collecting import collect_garbage
 from sampan.daemon.config import SETTINGS, Config
-from sampan.daemon.containers import Containers, make_containers
-from sampan.daemon.core import Core, make_core
+from sampan.daemon.containers import Containers
+from sampan.daemon.core import Core, count_objects, make_core, open_storage
 from sampan.daemon.instance import Instance
 from sampan.daemon.listeners import open_tcp
 from sampan.daemon.machine_end import is_machine_stopping
@@ -30,7 +29,6 @@ from sampan.daemon.mechanisms import (
     find_runtimes,
     start_mechanisms,
 )
-from sampan.daemon.storage import open_storage
 from sampan.daemon.swarm_seat import SwarmSeat
 from sampan.engine.info import EngineFacts, SystemInfo, backing_filesystem, host_facts
 from sampan.engine.volumes import Volumes
@@ -104,7 +102,7 @@ class Daemon:
         parts = await start_mechanisms(core, stack)
         stack.push_async_callback(core.background.aclose)
 
-        containers = make_containers(core, parts)
+        containers = Containers(core, parts)
         await containers.restorer.restore()
         self._core, self._parts, self._containers = core, parts, containers
         stack.push_async_callback(self._leave_containers)
@@ -114,7 +112,7 @@ class Daemon:
         self._system = SystemInfo(
             facts=await workers.run(self._facts),
             host=host_facts(),
-            tally=Tallies(core.containers, storage.images),
+            tally=lambda: count_objects(core.containers, storage.images),
             swarm=self._swarm.standing,
             listeners=lambda: core.events.listeners,
         )
@@ -128,7 +126,11 @@ class Daemon:
             on_client=parts.tasks.warm_up,
         )
         self.server = ApiServer(
-            [*system.routes(), *EventsRouter(events=core.events).routes(), *containers.routes],
+            [
+                *system.routes(),
+                *EventsRouter(events=core.events).routes(),
+                *containers.make_routes(),
+            ],
             more_follow=True,
             experimental=config.experimental,
             observe=metrics.observe if metrics else None,
@@ -240,7 +242,7 @@ class Daemon:
         live = {one.field: getattr(config, one.field) for one in changed if one.live}
         self._parts.runtimes.configure(configured_runtimes(config), config.default_runtime)
         self._config = replace(self._config, **live)
-        self._containers.reconfigure(self._config, self._parts)
+        self._containers.reconfigure(self._config)
         if self._rest is not None:
             self._rest.reconfigure(self._config)
         facts = self._facts()

@@ -25,9 +25,8 @@ from aiohttp.streams import StreamReader
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.spans import span
 from sampan.server.call import BODY_LIMIT_BYTES, Call
-from sampan.server.connection import Connection, Handed
+from sampan.server.connection import Connection, Handed, Hangups
 from sampan.server.errors import PageNotFound, error_response, expected, status_of
-from sampan.server.hangups import Hangups
 from sampan.server.routes import Route, RouteTable
 from sampan.server.tls import TlsLink
 from sampan.wire.versions import MAXIMUM, REPORTED_VERSION, split_path

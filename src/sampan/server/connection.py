@@ -13,7 +13,10 @@
 
 import asyncio
 import logging
+import select
 import socket
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, cast
 
 from aiohttp import web
@@ -21,11 +24,44 @@ from aiohttp.http import HttpProcessingError
 
 from sampan.lib.log import fields
 from sampan.server.gate import Gate
-from sampan.server.hangups import Hangups
 
 log = logging.getLogger(__name__)
 
 KEPT_LIMIT_BYTES = 256 << 10  # bytes ahead of our answer at which the client is paused
+
+
+class Hangups:
+    """One for all connections of a server; its epoll is itself watched by the event loop."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._epoll = select.epoll()
+        self._callbacks: dict[int, Callable[[], None]] = {}
+        loop.add_reader(self._epoll.fileno(), self._fire)
+
+    def watch(self, descriptor: int, callback: Callable[[], None]) -> None:
+        """Call `callback` once at a hang-up or error, unless `forget` comes first."""
+        self._callbacks[descriptor] = callback
+        self._epoll.register(descriptor, 0)  # EPOLLHUP and EPOLLERR are reported unasked
+
+    def forget(self, descriptor: int) -> None:
+        """Must come before the descriptor is closed. Unknown ones are fine."""
+        if self._callbacks.pop(descriptor, None) is not None:
+            with suppress(OSError):
+                self._epoll.unregister(descriptor)
+
+    def close(self) -> None:
+        if self._epoll.closed:
+            return
+        self._loop.remove_reader(self._epoll.fileno())
+        self._epoll.close()
+
+    def _fire(self) -> None:
+        for descriptor, _ in self._epoll.poll(0):
+            callback = self._callbacks.get(descriptor)
+            self.forget(descriptor)
+            if callback is not None:
+                callback()
 
 
 class Connection(web.RequestHandler):

@@ -8,15 +8,14 @@ characters aren't escaped.
 """
 
 import types
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import cache, partial
 from typing import Annotated, Any, ClassVar, TypeVar, Union, get_args, get_origin
 
 import msgspec
 
 from sampan.errors import InvalidArgument
-from sampan.wire.jsonfaults import TRAILING, find_fault
-from sampan.wire.mistypes import describe_mistype
+from sampan.wire.jsonfaults import TRAILING, describe_mistype, find_fault
 
 T = TypeVar("T")
 
@@ -25,11 +24,21 @@ _INT64 = range(-(2**63), 2**63)
 _PLAIN = frozenset({str, int, bool, type(None)})
 
 
+class AllFields:
+    """Stands in OMITEMPTY or OMITNONE for every field of the struct, except those named."""
+
+    def __init__(self, *, but: Container[str] = ()) -> None:
+        self._but = but
+
+    def __contains__(self, name: object) -> bool:
+        return name not in self._but
+
+
 class Wire(msgspec.Struct, frozen=True, kw_only=True):
     """Base of all API structs."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset()
-    OMITNONE: ClassVar[frozenset[str]] = frozenset()  # Go's pointers with omitempty: 0 stays
+    OMITEMPTY: ClassVar[Container[str]] = frozenset()
+    OMITNONE: ClassVar[Container[str]] = frozenset()  # Go's pointers with omitempty: 0 stays
 
 
 class Body(InvalidArgument):

@@ -5,8 +5,6 @@ tests/unit/engine/containers/golden). Times are RFC 3339 with nanoseconds except
 list, which is seconds.
 """
 
-from typing import ClassVar
-
 from msgspec import structs
 
 from sampan.wire.codec import Wire
@@ -25,7 +23,7 @@ _PREDEFINED = frozenset({"bridge", "host", "none"})  # networks without aliases
 
 
 class Port(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"IP", "PublicPort"})
+    OMITEMPTY = frozenset({"IP", "PublicPort"})
     IP: str = ""
     PrivatePort: int
     PublicPort: int = 0
@@ -33,7 +31,7 @@ class Port(Wire, frozen=True, kw_only=True):
 
 
 class MountView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Name", "Driver"})
+    OMITEMPTY = frozenset({"Name", "Driver"})
     Type: str
     Name: str = ""
     Source: str = ""
@@ -45,7 +43,7 @@ class MountView(Wire, frozen=True, kw_only=True):
 
 
 class SummaryHostConfig(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Annotations"})
+    OMITEMPTY = frozenset({"Annotations"})
     NetworkMode: str
     Annotations: dict[str, str] | None = None
 
@@ -64,8 +62,8 @@ class HealthSummary(Wire, frozen=True, kw_only=True):
 class ContainerSummary(Wire, frozen=True, kw_only=True):
     """One row of `docker ps`."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"SizeRw", "SizeRootFs"})
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"Health", "ImageManifestDescriptor"})
+    OMITEMPTY = frozenset({"SizeRw", "SizeRootFs"})
+    OMITNONE = frozenset({"Health", "ImageManifestDescriptor"})
     Id: str
     Names: list[str]
     Image: str
@@ -99,7 +97,7 @@ class HealthView(Wire, frozen=True, kw_only=True):
 
 
 class StateView(Wire, frozen=True, kw_only=True):
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"Health"})
+    OMITNONE = frozenset({"Health"})
     Status: str
     Running: bool
     Paused: bool
@@ -143,9 +141,7 @@ class NetworkSettingsView(Wire, frozen=True, kw_only=True):
 
 
 class ContainerInspect(Wire, frozen=True, kw_only=True):
-    OMITNONE: ClassVar[frozenset[str]] = frozenset(
-        {"SizeRw", "SizeRootFs", "ImageManifestDescriptor"}
-    )
+    OMITNONE = frozenset({"SizeRw", "SizeRootFs", "ImageManifestDescriptor"})
     Id: str
     Created: str
     Path: str

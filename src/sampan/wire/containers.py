@@ -6,17 +6,15 @@ return them; everything that it derives lives in records of its own. Durations a
 sizes bytes.
 """
 
-from typing import Any, ClassVar
+from typing import Any
 
-from sampan.wire.codec import Count, Wire
+from sampan.wire.codec import AllFields, Count, Wire
 
 Empty = dict[str, Any]  # Go's struct{} as a map value
 
 
 class HealthConfig(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"Test", "Interval", "Timeout", "StartPeriod", "StartInterval", "Retries"}
-    )
+    OMITEMPTY = AllFields()
     Test: list[str] | None = None
     Interval: int = 0
     Timeout: int = 0
@@ -28,7 +26,7 @@ class HealthConfig(Wire, frozen=True, kw_only=True):
 class ContainerConfig(Wire, frozen=True, kw_only=True):
     """`Config` of create and inspect; also an image's config."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
+    OMITEMPTY = frozenset(
         {
             "ExposedPorts",
             "Healthcheck",
@@ -88,15 +86,7 @@ class VolumeDriverConfig(Wire, frozen=True, kw_only=True):
 
 
 class MountBindOptions(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {
-            "Propagation",
-            "NonRecursive",
-            "CreateMountpoint",
-            "ReadOnlyNonRecursive",
-            "ReadOnlyForceRecursive",
-        }
-    )
+    OMITEMPTY = AllFields()
     Propagation: str = ""
     NonRecursive: bool = False
     CreateMountpoint: bool = False
@@ -105,7 +95,7 @@ class MountBindOptions(Wire, frozen=True, kw_only=True):
 
 
 class MountVolumeOptions(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"NoCopy", "Labels", "DriverConfig", "Subpath"})
+    OMITEMPTY = AllFields()
     NoCopy: bool = False
     Labels: dict[str, str] | None = None
     DriverConfig: VolumeDriverConfig | None = None
@@ -113,33 +103,21 @@ class MountVolumeOptions(Wire, frozen=True, kw_only=True):
 
 
 class MountTmpfsOptions(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"SizeBytes", "Mode", "Options"})
+    OMITEMPTY = AllFields()
     SizeBytes: int = 0
     Mode: int = 0
     Options: list[list[str]] | None = None
 
 
 class MountImageOptions(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Subpath"})
+    OMITEMPTY = frozenset({"Subpath"})
     Subpath: str = ""
 
 
 class Mount(Wire, frozen=True, kw_only=True):
     """One entry of HostConfig.Mounts (what `--mount` sends)."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {
-            "Type",
-            "Source",
-            "Target",
-            "ReadOnly",
-            "Consistency",
-            "BindOptions",
-            "VolumeOptions",
-            "ImageOptions",
-            "TmpfsOptions",
-        }
-    )
+    OMITEMPTY = AllFields()
     Type: str = ""
     Source: str = ""
     Target: str = ""
@@ -216,10 +194,8 @@ class Resources(Wire, frozen=True, kw_only=True):
 
 
 class HostSettings(Resources, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"Annotations", "Mounts", "StorageOpt", "Tmpfs", "Sysctls", "Runtime"}
-    )
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"Init"})
+    OMITEMPTY = frozenset({"Annotations", "Mounts", "StorageOpt", "Tmpfs", "Sysctls", "Runtime"})
+    OMITNONE = frozenset({"Init"})
     Binds: list[str] | None = None
     ContainerIDFile: str = ""
     LogConfig: LogSettings = LogSettings()
@@ -263,7 +239,7 @@ class HostSettings(Resources, frozen=True, kw_only=True):
 
 
 class EndpointAddressing(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"IPv4Address", "IPv6Address", "LinkLocalIPs"})
+    OMITEMPTY = AllFields()
     IPv4Address: str = ""
     IPv6Address: str = ""
     LinkLocalIPs: list[str] | None = None

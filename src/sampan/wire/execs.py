@@ -1,7 +1,5 @@
 """Exec on the wire (Engine API v1.51: POST /containers/{id}/exec, /exec/{id}/start, /exec/{id}/json)."""
 
-from typing import ClassVar
-
 from sampan.wire.codec import Count, Wire
 
 
@@ -26,7 +24,7 @@ class ExecStart(Wire, frozen=True, kw_only=True):
 
 
 class ExecProcess(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"user"})
+    OMITEMPTY = frozenset({"user"})
     arguments: list[str] = []
     entrypoint: str = ""
     privileged: bool = False

@@ -5,7 +5,7 @@ Field names and null-or-empty habits are pinned by JSON recorded from a real eng
 `summary_for` and `inspect_for` give them the members that older versions have besides.
 """
 
-from typing import Any, ClassVar
+from typing import Any
 
 from sampan.wire.codec import Wire, to_plain
 from sampan.wire.containers import ContainerConfig as RunConfig
@@ -17,14 +17,14 @@ NONE_DIGEST = "<none>@<none>"
 
 
 class OciPlatform(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"variant"})
+    OMITEMPTY = frozenset({"variant"})
     architecture: str = ""
     os: str = ""
     variant: str = ""
 
 
 class OciDescriptor(Wire, frozen=True, kw_only=True):
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"annotations", "platform"})
+    OMITNONE = frozenset({"annotations", "platform"})
     mediaType: str = ""
     digest: str = ""
     size: int = 0
@@ -43,7 +43,7 @@ class BuildIdentity(Wire, frozen=True, kw_only=True):
 class ImageIdentity(Wire, frozen=True, kw_only=True):
     """Where an image came from, or went to; or that it was built here."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Pull", "Build"})
+    OMITEMPTY = frozenset({"Pull", "Build"})
     Pull: list[PullIdentity] = []
     Build: list[BuildIdentity] = []
 
@@ -51,7 +51,7 @@ class ImageIdentity(Wire, frozen=True, kw_only=True):
 class ManifestImage(Wire, frozen=True, kw_only=True):
     """`Containers` are ids; `Size` has the member Unpacked."""
 
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"Identity"})
+    OMITNONE = frozenset({"Identity"})
     Platform: OciPlatform
     Identity: ImageIdentity | None = None
     Containers: list[str] = []
@@ -68,7 +68,7 @@ class ManifestSummary(Wire, frozen=True, kw_only=True):
     """`Size` has the members Content (blobs) and Total (with what is unpacked). `Kind`: image or
     attestation, which has data of its own."""
 
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"ImageData", "AttestationData"})
+    OMITNONE = frozenset({"ImageData", "AttestationData"})
     ID: str = ""
     Descriptor: OciDescriptor
     Available: bool = True
@@ -81,7 +81,7 @@ class ManifestSummary(Wire, frozen=True, kw_only=True):
 class ImageSummary(Wire, frozen=True, kw_only=True):
     """One row of GET /images/json. `Created` is Unix seconds; -1 stands for "not counted"."""
 
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"Descriptor", "Manifests"})
+    OMITNONE = frozenset({"Descriptor", "Manifests"})
     Containers: int = -1
     Created: int = 0
     Descriptor: OciDescriptor | None = None
@@ -101,7 +101,7 @@ class DriverData(Wire, frozen=True, kw_only=True):
 
 
 class LayersView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Layers"})
+    OMITEMPTY = frozenset({"Layers"})
     Type: str = "layers"
     Layers: list[str] | None = None
 
@@ -113,7 +113,7 @@ class ImageMetadata(Wire, frozen=True, kw_only=True):
 class AttestationStatement(Wire, frozen=True, kw_only=True):
     """`Statement` is there if it was asked for, as it was written."""
 
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"Statement"})
+    OMITNONE = frozenset({"Statement"})
     Descriptor: OciDescriptor
     PredicateType: str = ""
     Statement: dict[str, Any] | None = None
@@ -122,10 +122,8 @@ class AttestationStatement(Wire, frozen=True, kw_only=True):
 class ImageInspect(Wire, frozen=True, kw_only=True):
     """`Container` and `ContainerConfig` tell of the step that made the image, if it is known."""
 
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"Descriptor", "Manifests", "Identity"})
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"Variant", "OsVersion", "Container", "ContainerConfig"}
-    )
+    OMITNONE = frozenset({"Descriptor", "Manifests", "Identity"})
+    OMITEMPTY = frozenset({"Variant", "OsVersion", "Container", "ContainerConfig"})
     Id: str = ""
     RepoTags: list[str] = []
     RepoDigests: list[str] = []
@@ -164,7 +162,7 @@ class HistoryItem(Wire, frozen=True, kw_only=True):
 class DeleteItem(Wire, frozen=True, kw_only=True):
     """One of the two is set."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Untagged", "Deleted"})
+    OMITEMPTY = frozenset({"Untagged", "Deleted"})
     Untagged: str = ""
     Deleted: str = ""
 

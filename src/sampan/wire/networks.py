@@ -1,15 +1,11 @@
 """Networks on the wire (Engine API v1.51: Network, IPAM, connect and disconnect requests)."""
 
-from typing import ClassVar
-
-from sampan.wire.codec import Wire
+from sampan.wire.codec import AllFields, Wire
 from sampan.wire.containers import EndpointSettings
 
 
 class IPAMConfig(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"Subnet", "IPRange", "Gateway", "AuxiliaryAddresses"}
-    )
+    OMITEMPTY = AllFields()
     Subnet: str = ""
     IPRange: str = ""
     Gateway: str = ""
@@ -75,8 +71,8 @@ class NetworkStatus(Wire, frozen=True, kw_only=True):
 class NetworkView(Wire, frozen=True, kw_only=True):
     """`Peers` and, if asked for (verbose), `Services`: of networks of a swarm, from managers."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Peers", "Services"})
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"Status"})
+    OMITEMPTY = frozenset({"Peers", "Services"})
+    OMITNONE = frozenset({"Status"})
 
     Name: str = ""
     Id: str = ""

@@ -5,14 +5,14 @@ what it derives from them lives in records of its own. Durations are nanoseconds
 CPU is billionths. The mode of a service is the one member of `ServiceMode` that is present.
 """
 
-from typing import Any, ClassVar
+from typing import Any
 
-from sampan.wire.codec import Wire
+from sampan.wire.codec import AllFields, Wire
 from sampan.wire.containers import Empty, HealthConfig, Mount, Ulimit
 
 
 class DriverConfig(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Name", "Options"})
+    OMITEMPTY = frozenset({"Name", "Options"})
     Name: str = ""
     Options: dict[str, str] | None = None
 
@@ -20,7 +20,7 @@ class DriverConfig(Wire, frozen=True, kw_only=True):
 class NetworkAttachmentConfig(Wire, frozen=True, kw_only=True):
     """`Target` is a network's id or name as given; Aliases are names within that network."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Target", "Aliases", "DriverOpts"})
+    OMITEMPTY = AllFields()
     Target: str = ""
     Aliases: list[str] | None = None
     DriverOpts: dict[str, str] | None = None
@@ -42,7 +42,7 @@ class SecretReference(Wire, frozen=True, kw_only=True):
 
 
 class ConfigReference(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"File", "Runtime"})
+    OMITEMPTY = frozenset({"File", "Runtime"})
     File: FileTarget | None = None
     Runtime: Empty | None = None
     ConfigID: str = ""
@@ -50,14 +50,14 @@ class ConfigReference(Wire, frozen=True, kw_only=True):
 
 
 class DNSSettings(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Nameservers", "Search", "Options"})
+    OMITEMPTY = AllFields()
     Nameservers: list[str] | None = None
     Search: list[str] | None = None
     Options: list[str] | None = None
 
 
 class PrivilegeSettings(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Seccomp", "AppArmor", "NoNewPrivileges"})
+    OMITEMPTY = frozenset({"Seccomp", "AppArmor", "NoNewPrivileges"})
     CredentialSpec: dict[str, str] | None = None
     SELinuxContext: dict[str, Any] | None = None
     Seccomp: dict[str, str] | None = None
@@ -68,39 +68,8 @@ class PrivilegeSettings(Wire, frozen=True, kw_only=True):
 class ServiceContainer(Wire, frozen=True, kw_only=True):
     """One task's container. `Command` replaces the entrypoint, `Args` the command."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {
-            "Image",
-            "Labels",
-            "Command",
-            "Args",
-            "Hostname",
-            "Env",
-            "Dir",
-            "User",
-            "Groups",
-            "Privileges",
-            "StopSignal",
-            "TTY",
-            "OpenStdin",
-            "ReadOnly",
-            "Mounts",
-            "Healthcheck",
-            "Hosts",
-            "DNSConfig",
-            "Secrets",
-            "OomScoreAdj",
-            "Configs",
-            "Isolation",
-            "Sysctls",
-            "CapabilityAdd",
-            "CapabilityDrop",
-            "Ulimits",
-            "Privileged",
-            "Devices",
-        }
-    )
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"StopGracePeriod", "Init"})
+    OMITEMPTY = AllFields(but={"Init", "StopGracePeriod"})
+    OMITNONE = frozenset({"StopGracePeriod", "Init"})
     Image: str = ""
     Labels: dict[str, str] | None = None
     Command: list[str] | None = None
@@ -150,13 +119,13 @@ class DiscreteResource(Wire, frozen=True, kw_only=True):
 
 
 class GenericResource(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"NamedResourceSpec", "DiscreteResourceSpec"})
+    OMITEMPTY = frozenset({"NamedResourceSpec", "DiscreteResourceSpec"})
     NamedResourceSpec: NamedResource | None = None
     DiscreteResourceSpec: DiscreteResource | None = None
 
 
 class Limit(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"NanoCPUs", "MemoryBytes", "Pids"})
+    OMITEMPTY = AllFields()
     NanoCPUs: int = 0
     MemoryBytes: int = 0
     Pids: int = 0
@@ -165,7 +134,7 @@ class Limit(Wire, frozen=True, kw_only=True):
 class ResourceAmounts(Wire, frozen=True, kw_only=True):
     """What a task reserves, or what a node has."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"NanoCPUs", "MemoryBytes", "GenericResources"})
+    OMITEMPTY = AllFields()
     NanoCPUs: int = 0
     MemoryBytes: int = 0
     GenericResources: list[GenericResource] | None = None
@@ -174,8 +143,8 @@ class ResourceAmounts(Wire, frozen=True, kw_only=True):
 class ResourceRequirements(Wire, frozen=True, kw_only=True):
     """`SwapBytes` is beside the memory limit, -1 for any amount; -1 unsets `MemorySwappiness`."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Limits", "Reservations"})
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"SwapBytes", "MemorySwappiness"})
+    OMITEMPTY = frozenset({"Limits", "Reservations"})
+    OMITNONE = frozenset({"SwapBytes", "MemorySwappiness"})
     Limits: Limit | None = None
     Reservations: ResourceAmounts | None = None
     SwapBytes: int | None = None
@@ -185,8 +154,8 @@ class ResourceRequirements(Wire, frozen=True, kw_only=True):
 class TaskRestart(Wire, frozen=True, kw_only=True):
     """None of a member: the default (any, 5 s, unlimited, window 0)."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Condition"})
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"Delay", "MaxAttempts", "Window"})
+    OMITEMPTY = frozenset({"Condition"})
+    OMITNONE = frozenset({"Delay", "MaxAttempts", "Window"})
     Condition: str = ""
     Delay: int | None = None
     MaxAttempts: int | None = None
@@ -202,15 +171,13 @@ class PlacementPreference(Wire, frozen=True, kw_only=True):
 
 
 class PlatformSpec(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Architecture", "OS"})
+    OMITEMPTY = frozenset({"Architecture", "OS"})
     Architecture: str = ""
     OS: str = ""
 
 
 class PlacementRules(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"Constraints", "Preferences", "MaxReplicas", "Platforms"}
-    )
+    OMITEMPTY = AllFields()
     Constraints: list[str] | None = None
     Preferences: list[PlacementPreference] | None = None
     MaxReplicas: int = 0
@@ -218,19 +185,7 @@ class PlacementRules(Wire, frozen=True, kw_only=True):
 
 
 class TaskSpec(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {
-            "ContainerSpec",
-            "NetworkAttachmentSpec",
-            "PluginSpec",
-            "Resources",
-            "RestartPolicy",
-            "Placement",
-            "Networks",
-            "LogDriver",
-            "Runtime",
-        }
-    )
+    OMITEMPTY = AllFields(but={"ForceUpdate"})
     ContainerSpec: ServiceContainer | None = None
     NetworkAttachmentSpec: AttachedContainer | None = None
     PluginSpec: dict[str, Any] | None = None
@@ -244,20 +199,18 @@ class TaskSpec(Wire, frozen=True, kw_only=True):
 
 
 class ReplicatedMode(Wire, frozen=True, kw_only=True):
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"Replicas"})
+    OMITNONE = frozenset({"Replicas"})
     Replicas: int | None = None
 
 
 class ReplicatedJobMode(Wire, frozen=True, kw_only=True):
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"MaxConcurrent", "TotalCompletions"})
+    OMITNONE = frozenset({"MaxConcurrent", "TotalCompletions"})
     MaxConcurrent: int | None = None
     TotalCompletions: int | None = None
 
 
 class ServiceMode(Wire, frozen=True, kw_only=True):
-    OMITNONE: ClassVar[frozenset[str]] = frozenset(
-        {"Replicated", "Global", "ReplicatedJob", "GlobalJob"}
-    )
+    OMITNONE = AllFields()
     Replicated: ReplicatedMode | None = None
     Global: Empty | None = None
     ReplicatedJob: ReplicatedJobMode | None = None
@@ -265,7 +218,7 @@ class ServiceMode(Wire, frozen=True, kw_only=True):
 
 
 class UpdatePolicy(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Delay", "FailureAction", "Monitor"})
+    OMITEMPTY = frozenset({"Delay", "FailureAction", "Monitor"})
     Parallelism: int = 0  # 0: all at once
     Delay: int = 0
     FailureAction: str = ""
@@ -275,9 +228,7 @@ class UpdatePolicy(Wire, frozen=True, kw_only=True):
 
 
 class PortConfig(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"Name", "Protocol", "TargetPort", "PublishedPort", "PublishMode"}
-    )
+    OMITEMPTY = AllFields()
     Name: str = ""
     Protocol: str = ""
     TargetPort: int = 0
@@ -286,15 +237,13 @@ class PortConfig(Wire, frozen=True, kw_only=True):
 
 
 class EndpointChoice(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Mode", "Ports"})
+    OMITEMPTY = frozenset({"Mode", "Ports"})
     Mode: str = ""
     Ports: list[PortConfig] | None = None
 
 
 class ServiceSpec(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"UpdateConfig", "RollbackConfig", "Networks", "EndpointSpec"}
-    )
+    OMITEMPTY = frozenset({"UpdateConfig", "RollbackConfig", "Networks", "EndpointSpec"})
     Name: str = ""
     Labels: dict[str, str] | None = None
     TaskTemplate: TaskSpec = TaskSpec()

@@ -1,12 +1,10 @@
 """Container statistics on the wire (Engine API v1.51: ContainerStatsResponse). Times in ns."""
 
-from typing import ClassVar
-
-from sampan.wire.codec import Wire
+from sampan.wire.codec import AllFields, Wire
 
 
 class PidsStats(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"current", "limit"})
+    OMITEMPTY = frozenset({"current", "limit"})
     current: int = 0
     limit: int = 0
 
@@ -30,7 +28,7 @@ class BlkioStats(Wire, frozen=True, kw_only=True):
 
 
 class CpuUsage(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"percpu_usage"})
+    OMITEMPTY = frozenset({"percpu_usage"})
     total_usage: int = 0
     percpu_usage: list[int] | None = None
     usage_in_kernelmode: int = 0
@@ -44,7 +42,7 @@ class ThrottlingData(Wire, frozen=True, kw_only=True):
 
 
 class CpuStats(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"system_cpu_usage", "online_cpus"})
+    OMITEMPTY = frozenset({"system_cpu_usage", "online_cpus"})
     cpu_usage: CpuUsage = CpuUsage()
     system_cpu_usage: int = 0
     online_cpus: int = 0
@@ -52,9 +50,7 @@ class CpuStats(Wire, frozen=True, kw_only=True):
 
 
 class MemoryStats(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"usage", "max_usage", "stats", "failcnt", "limit"}
-    )
+    OMITEMPTY = AllFields()
     usage: int = 0
     max_usage: int = 0
     stats: dict[str, int] | None = None
@@ -74,7 +70,7 @@ class NetworkStats(Wire, frozen=True, kw_only=True):
 
 
 class ContainerStats(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"networks"})
+    OMITEMPTY = frozenset({"networks"})
     read: str
     preread: str
     pids_stats: PidsStats = PidsStats()

@@ -3,27 +3,23 @@
 Specs are kept by the swarm as they were given; see wire/services.py. Durations are nanoseconds.
 """
 
-from typing import ClassVar
-
-from sampan.wire.codec import Wire
+from sampan.wire.codec import AllFields, Wire
 from sampan.wire.services import DriverConfig
 
 
 class ObjectVersion(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Index"})
+    OMITEMPTY = frozenset({"Index"})
     Index: int = 0
 
 
 class OrchestrationConfig(Wire, frozen=True, kw_only=True):
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"TaskHistoryRetentionLimit"})
+    OMITNONE = frozenset({"TaskHistoryRetentionLimit"})
     TaskHistoryRetentionLimit: int | None = None
 
 
 class RaftConfig(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"SnapshotInterval", "LogEntriesForSlowFollowers"}
-    )
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"KeepOldSnapshots"})
+    OMITEMPTY = frozenset({"SnapshotInterval", "LogEntriesForSlowFollowers"})
+    OMITNONE = frozenset({"KeepOldSnapshots"})
     SnapshotInterval: int = 0
     KeepOldSnapshots: int | None = None
     LogEntriesForSlowFollowers: int = 0
@@ -32,12 +28,12 @@ class RaftConfig(Wire, frozen=True, kw_only=True):
 
 
 class DispatcherConfig(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"HeartbeatPeriod"})
+    OMITEMPTY = frozenset({"HeartbeatPeriod"})
     HeartbeatPeriod: int = 0
 
 
 class ExternalCA(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Options"})
+    OMITEMPTY = frozenset({"Options"})
     Protocol: str = ""
     URL: str = ""
     Options: dict[str, str] | None = None
@@ -45,9 +41,7 @@ class ExternalCA(Wire, frozen=True, kw_only=True):
 
 
 class CertificateConfig(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"NodeCertExpiry", "ExternalCAs", "SigningCACert", "SigningCAKey", "ForceRotate"}
-    )
+    OMITEMPTY = AllFields()
     NodeCertExpiry: int = 0
     ExternalCAs: list[ExternalCA] | None = None
     SigningCACert: str = ""
@@ -56,7 +50,7 @@ class CertificateConfig(Wire, frozen=True, kw_only=True):
 
 
 class TaskDefaultConfig(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"LogDriver"})
+    OMITEMPTY = frozenset({"LogDriver"})
     LogDriver: DriverConfig | None = None
 
 
@@ -78,7 +72,7 @@ class SwarmSpec(Wire, frozen=True, kw_only=True):
 class NodeSpec(Wire, frozen=True, kw_only=True):
     """Role: worker or manager. Availability: active, pause or drain."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Name", "Role", "Availability"})
+    OMITEMPTY = frozenset({"Name", "Role", "Availability"})
     Name: str = ""
     Labels: dict[str, str] | None = None
     Role: str = ""
@@ -88,7 +82,7 @@ class NodeSpec(Wire, frozen=True, kw_only=True):
 class SecretSpec(Wire, frozen=True, kw_only=True):
     """`Data` is standard base64, and never given back for secrets."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Data", "Driver", "Templating"})
+    OMITEMPTY = frozenset({"Data", "Driver", "Templating"})
     Name: str = ""
     Labels: dict[str, str] | None = None
     Data: str = ""
@@ -97,7 +91,7 @@ class SecretSpec(Wire, frozen=True, kw_only=True):
 
 
 class ConfigSpec(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Data", "Templating"})
+    OMITEMPTY = frozenset({"Data", "Templating"})
     Name: str = ""
     Labels: dict[str, str] | None = None
     Data: str = ""

@@ -5,9 +5,7 @@ through Go's `omitempty`: clients test for presence. Specs are those of wire/ser
 wire/swarm.py. Times are RFC 3339 with nanoseconds.
 """
 
-from typing import ClassVar
-
-from sampan.wire.codec import Wire
+from sampan.wire.codec import AllFields, Wire
 from sampan.wire.networks import IPAMConfig
 from sampan.wire.services import (
     DriverConfig,
@@ -30,9 +28,7 @@ class JoinTokens(Wire, frozen=True, kw_only=True):
 class TLSInfo(Wire, frozen=True, kw_only=True):
     """Subject and key of the CA that signs: base64 of their DER."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"TrustRoot", "CertIssuerSubject", "CertIssuerPublicKey"}
-    )
+    OMITEMPTY = AllFields()
     TrustRoot: str = ""
     CertIssuerSubject: str = ""
     CertIssuerPublicKey: str = ""
@@ -91,20 +87,20 @@ class JoinRequest(Wire, frozen=True, kw_only=True):
 
 
 class PluginView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Type", "Name"})
+    OMITEMPTY = frozenset({"Type", "Name"})
     Type: str = ""
     Name: str = ""
 
 
 class EngineView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"EngineVersion", "Labels", "Plugins"})
+    OMITEMPTY = AllFields()
     EngineVersion: str = ""
     Labels: dict[str, str] | None = None
     Plugins: list[PluginView] | None = None
 
 
 class NodeDescriptionView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Hostname"})
+    OMITEMPTY = frozenset({"Hostname"})
     Hostname: str = ""
     Platform: PlatformSpec = PlatformSpec()
     Resources: ResourceAmounts = ResourceAmounts()
@@ -113,21 +109,21 @@ class NodeDescriptionView(Wire, frozen=True, kw_only=True):
 
 
 class NodeStatusView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"State", "Message", "Addr"})
+    OMITEMPTY = AllFields()
     State: str = ""
     Message: str = ""
     Addr: str = ""
 
 
 class ManagerStatusView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Leader", "Reachability", "Addr"})
+    OMITEMPTY = AllFields()
     Leader: bool = False
     Reachability: str = ""
     Addr: str = ""
 
 
 class NodeView(Wire, frozen=True, kw_only=True):
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"ManagerStatus"})
+    OMITNONE = frozenset({"ManagerStatus"})
     ID: str
     Version: ObjectVersion
     CreatedAt: str
@@ -142,22 +138,20 @@ class NodeView(Wire, frozen=True, kw_only=True):
 
 
 class VirtualIPView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"NetworkID", "Addr"})
+    OMITEMPTY = frozenset({"NetworkID", "Addr"})
     NetworkID: str = ""
     Addr: str = ""
 
 
 class EndpointView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Ports", "VirtualIPs"})
+    OMITEMPTY = frozenset({"Ports", "VirtualIPs"})
     Spec: EndpointChoice = EndpointChoice()
     Ports: list[PortConfig] | None = None
     VirtualIPs: list[VirtualIPView] | None = None
 
 
 class UpdateStatusView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"State", "StartedAt", "CompletedAt", "Message"}
-    )
+    OMITEMPTY = AllFields()
     State: str = ""
     StartedAt: str = ""
     CompletedAt: str = ""
@@ -173,9 +167,7 @@ class ServiceStatusView(Wire, frozen=True, kw_only=True):
 class JobStatusView(Wire, frozen=True, kw_only=True):
     """Ours, of jobs with a schedule: `NextExecution`, and `LastSkipped`, a time that was left out."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {"LastExecution", "NextExecution", "LastSkipped"}
-    )
+    OMITEMPTY = frozenset({"LastExecution", "NextExecution", "LastSkipped"})
     JobIteration: ObjectVersion = ObjectVersion()
     LastExecution: str = ""
     NextExecution: str = ""
@@ -192,9 +184,7 @@ class ScalingView(Wire, frozen=True, kw_only=True):
 
 
 class ServiceView(Wire, frozen=True, kw_only=True):
-    OMITNONE: ClassVar[frozenset[str]] = frozenset(
-        {"PreviousSpec", "UpdateStatus", "ServiceStatus", "JobStatus", "Scaling"}
-    )
+    OMITNONE = frozenset({"PreviousSpec", "UpdateStatus", "ServiceStatus", "JobStatus", "Scaling"})
     ID: str
     Version: ObjectVersion
     CreatedAt: str
@@ -209,7 +199,7 @@ class ServiceView(Wire, frozen=True, kw_only=True):
 
 
 class ServiceCreated(Wire, frozen=True, kw_only=True):
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"Warnings"})
+    OMITNONE = frozenset({"Warnings"})
     ID: str
     Warnings: list[str] | None = None
 
@@ -234,13 +224,13 @@ class ContainerStatusView(Wire, frozen=True, kw_only=True):
 
 
 class PortStatusView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Ports"})
+    OMITEMPTY = frozenset({"Ports"})
     Ports: list[PortConfig] | None = None
 
 
 class TaskStatusView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Timestamp", "State", "Message", "Err"})
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"ContainerStatus"})
+    OMITEMPTY = frozenset({"Timestamp", "State", "Message", "Err"})
+    OMITNONE = frozenset({"ContainerStatus"})
     Timestamp: str = ""
     State: str = ""
     Message: str = ""
@@ -250,17 +240,7 @@ class TaskStatusView(Wire, frozen=True, kw_only=True):
 
 
 class SwarmNetworkSpec(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
-        {
-            "DriverConfiguration",
-            "IPv6Enabled",
-            "Internal",
-            "Attachable",
-            "Ingress",
-            "IPAMOptions",
-            "Scope",
-        }
-    )
+    OMITEMPTY = AllFields(but={"Name", "Labels"})
     Name: str
     Labels: dict[str, str] = {}
     DriverConfiguration: DriverConfig | None = None
@@ -273,7 +253,7 @@ class SwarmNetworkSpec(Wire, frozen=True, kw_only=True):
 
 
 class SwarmIPAM(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Driver", "Configs"})
+    OMITEMPTY = frozenset({"Driver", "Configs"})
     Driver: DriverConfig | None = None
     Configs: list[IPAMConfig] | None = None
 
@@ -281,7 +261,7 @@ class SwarmIPAM(Wire, frozen=True, kw_only=True):
 class SwarmNetworkView(Wire, frozen=True, kw_only=True):
     """A network inside a task's attachments; elsewhere networks have their own view."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"DriverState", "IPAMOptions"})
+    OMITEMPTY = frozenset({"DriverState", "IPAMOptions"})
     ID: str
     Version: ObjectVersion
     CreatedAt: str
@@ -292,16 +272,16 @@ class SwarmNetworkView(Wire, frozen=True, kw_only=True):
 
 
 class AttachmentView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Addresses"})
+    OMITEMPTY = frozenset({"Addresses"})
     Network: SwarmNetworkView
     Addresses: list[str] | None = None
 
 
 class TaskView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset(
+    OMITEMPTY = frozenset(
         {"Name", "ServiceID", "Slot", "NodeID", "NetworksAttachments", "GenericResources"}
     )
-    OMITNONE: ClassVar[frozenset[str]] = frozenset({"JobIteration"})
+    OMITNONE = frozenset({"JobIteration"})
     ID: str
     Version: ObjectVersion
     CreatedAt: str
@@ -336,7 +316,7 @@ class EditionView(Wire, frozen=True, kw_only=True):
 class SecretView(Wire, frozen=True, kw_only=True):
     """`Spec.Data` is never there. `Editions`: what can be gone back to, after the present one."""
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Editions"})
+    OMITEMPTY = frozenset({"Editions"})
     ID: str
     Version: ObjectVersion
     CreatedAt: str
@@ -346,7 +326,7 @@ class SecretView(Wire, frozen=True, kw_only=True):
 
 
 class ConfigView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Editions"})
+    OMITEMPTY = frozenset({"Editions"})
     ID: str
     Version: ObjectVersion
     CreatedAt: str
@@ -369,7 +349,7 @@ class SwarmStanding(Wire, frozen=True, kw_only=True):
     It must never be empty: the CLI would print a swarm block.
     """
 
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Nodes", "Managers", "Cluster", "Warnings"})
+    OMITEMPTY = frozenset({"Nodes", "Managers", "Cluster", "Warnings"})
     NodeID: str = ""
     NodeAddr: str = ""
     LocalNodeState: str = "inactive"

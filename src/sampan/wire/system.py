@@ -4,7 +4,7 @@ Field names are the API's. `Info` has the fields that docker CLI 28 and docker-p
 only Windows or removed features fill are left out.
 """
 
-from typing import Any, ClassVar
+from typing import Any
 
 from sampan.wire.codec import Wire
 from sampan.wire.swarm_views import SwarmStanding
@@ -23,7 +23,7 @@ class Component(Wire, frozen=True, kw_only=True):
 
 
 class Version(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Experimental", "BuildTime"})
+    OMITEMPTY = frozenset({"Experimental", "BuildTime"})
     Platform: PlatformName
     Components: list[Component] = []
     Version: str
@@ -61,7 +61,7 @@ class RegistryServiceConfig(Wire, frozen=True, kw_only=True):
 
 
 class RuntimeInfo(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"runtimeArgs"})
+    OMITEMPTY = frozenset({"runtimeArgs"})
     path: str
     runtimeArgs: list[str] | None = None
 
@@ -80,7 +80,7 @@ class AddressPool(Wire, frozen=True, kw_only=True):
 
 
 class Info(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"DefaultAddressPools", "CDISpecDirs"})
+    OMITEMPTY = frozenset({"DefaultAddressPools", "CDISpecDirs"})
     ID: str
     Containers: int = 0
     ContainersRunning: int = 0
@@ -160,7 +160,7 @@ class AuthResult(Wire, frozen=True, kw_only=True):
 
 
 class BuildCacheRecord(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"Parents"})
+    OMITEMPTY = frozenset({"Parents"})
     ID: str
     Parents: list[str] | None = None
     Type: str

@@ -1,7 +1,5 @@
 """Volumes on the wire (Engine API v1.51: Volume, VolumeCreateOptions, VolumeListResponse)."""
 
-from typing import ClassVar
-
 from sampan.wire.codec import Wire
 
 
@@ -13,7 +11,7 @@ class VolumeUsage(Wire, frozen=True, kw_only=True):
 
 
 class VolumeView(Wire, frozen=True, kw_only=True):
-    OMITEMPTY: ClassVar[frozenset[str]] = frozenset({"CreatedAt", "Status", "UsageData"})
+    OMITEMPTY = frozenset({"CreatedAt", "Status", "UsageData"})
     CreatedAt: str = ""
     Driver: str = ""
     Labels: dict[str, str] | None = None

@@ -4,11 +4,10 @@ import asyncio
 import json
 
 from sampan.errors import Conflict, NotModified
-from sampan.server.routers.plugins import PluginsRouter
 from sampan.server.routers.services import ServicesRouter
 from sampan.server.routers.swarm import SwarmRouter
 from sampan.server.routers.swarm_files import SwarmFilesRouter
-from sampan.server.routers.unbuilt import unbuilt
+from sampan.server.routers.unsupported import make_refusals
 from sampan.server.routes import Route, RouteTable
 from sampan.swarm.node.refusals import NotInSwarm, NotManager
 from sampan.wire.versions import ApiVersion
@@ -224,7 +223,7 @@ def test_endpoint_that_is_not_built_says_its_name(served):
             "POST /plugins/pull is not supported by this engine (it has no managed plugins)"
         )
 
-    served([*ROUTES, *unbuilt()], scenario)
+    served([*ROUTES, *make_refusals()], scenario)
 
 
 class Outside:
@@ -258,9 +257,8 @@ def test_engine_outside_a_swarm_answers_as_dockerd(served):
         SwarmRouter(swarm=outside),
         ServicesRouter(swarm=outside),
         SwarmFilesRouter(swarm=outside),
-        PluginsRouter(),
     )
-    served([route for router in routers for route in router.routes()], scenario)
+    served([*make_refusals(), *(one for router in routers for one in router.routes())], scenario)
 
 
 def test_requests_for_routes_that_follow_wait_for_them(served):

@@ -4,13 +4,14 @@ from aiohttp import web
 
 from sampan.engine.containers.io.attach import Attacher, AttachOptions
 from sampan.engine.containers.io.logs import LogOptions, LogReading
-from sampan.errors import InvalidArgument
+from sampan.errors import InvalidArgument, SampanError
 from sampan.lib import gotime
 from sampan.lib.dataclass import replace
 from sampan.server import streams
 from sampan.server.call import Call
 from sampan.server.connection import Handed
-from sampan.server.hijack import bridge, content_type, upgrade
+from sampan.server.errors import status_of, text_of
+from sampan.server.hijack import RAW, bridge, content_type, upgrade
 from sampan.server.routers.exec import size_of
 from sampan.server.routes import Route
 from sampan.server.websocket import accept
@@ -34,7 +35,11 @@ class ContainerIoRouter:
         ]
 
     async def attach(self, call: Call) -> web.StreamResponse:
-        session = await self._attacher.attach(call.params["id"], _attach_options(call))
+        try:
+            session = await self._attacher.attach(call.params["id"], _attach_options(call))
+        except SampanError as error:  # dockerd writes this one as plain text
+            body = f"{text_of(error)}\r\n".encode()
+            return web.Response(status=status_of(error), body=body, content_type=RAW)
         try:
             await bridge(await upgrade(call, tty=session.tty), session)
         finally:

@@ -1,22 +1,43 @@
 """Looking at containers: list, inspect, top, stats."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Iterable
 
+import msgspec
 from aiohttp import web
 
 from sampan.engine.containers.views.inspect import Inspector
 from sampan.engine.containers.views.listing import Lister
+from sampan.engine.containers.views.rows import Row, summary
 from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
 from sampan.lib.dataclass import dataclass, field
 from sampan.server import streams
 from sampan.server.call import JSON, Call
-from sampan.server.keptrows import KeptRows
 from sampan.server.routes import Route
 from sampan.wire import codec, recent
-from sampan.wire.container_views import inspect_for, summary_for
+from sampan.wire.container_views import ContainerSummary, inspect_for, summary_for
 from sampan.wire.filters import Filters
 from sampan.wire.stats import ContainerStats
+
+
+class KeptRows:
+    """`shape` is what the clients' API version makes of a summary."""
+
+    def __init__(
+        self, shape: Callable[[ContainerSummary], ContainerSummary] = lambda row: row
+    ) -> None:
+        self._shape = shape
+        self._last: dict[str, tuple[Row, msgspec.Raw]] = {}
+
+    def encode(self, rows: Iterable[Row]) -> list[msgspec.Raw]:
+        self._last = {row.container.id: self._encode(row) for row in rows}
+        return [encoded for _, encoded in self._last.values()]
+
+    def _encode(self, row: Row) -> tuple[Row, msgspec.Raw]:
+        known = self._last.get(row.container.id)
+        if known is not None and known[0] == row:
+            return known
+        return row, codec.encode_part(self._shape(summary(row)))
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)

@@ -8,9 +8,8 @@ from aiohttp import web
 from sampan.server import streams
 from sampan.server.call import Call
 from sampan.server.hijack import content_type
-from sampan.server.revisions import version_of
 from sampan.server.routers.container_io import moment_ns, tail
-from sampan.server.routers.swarm import Swarm
+from sampan.server.routers.swarm import Swarm, read_version
 from sampan.server.routes import Route
 from sampan.wire.services import ServiceSpec
 
@@ -55,7 +54,7 @@ class ServicesRouter:
         spec = await call.body(ServiceSpec)
         updated = await self._swarm.control.services.update(
             call.params["id"],
-            version_of(call.text("version"), "service"),
+            read_version(call, "service"),
             spec,
             rollback=call.text("rollback"),
             registry_auth=call.request.headers.get("X-Registry-Auth", ""),

@@ -1,12 +1,15 @@
 """/swarm and /nodes: membership of this node, the swarm's settings, its nodes."""
 
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from aiohttp import web
 
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import replace
 from sampan.server.call import Call
-from sampan.server.revisions import version_of
-from sampan.server.routes import Route
+from sampan.server.routes import Handler, Route
 from sampan.wire.swarm import NodeSpec, SwarmSpec
 from sampan.wire.swarm_views import InitRequest, JoinRequest, UnlockKey
 
@@ -61,7 +64,7 @@ class SwarmRouter:
 
     async def update(self, call: Call) -> web.Response:
         spec = await call.body(SwarmSpec)
-        version = version_of(call.text("version"), "swarm")
+        version = read_version(call, "swarm")
         await self._swarm.control.cluster.update(
             version,
             spec,
@@ -87,10 +90,31 @@ class SwarmRouter:
 
     async def update_node(self, call: Call) -> web.Response:
         spec = await call.body(NodeSpec)
-        version = version_of(call.text("version"), "node")
+        version = read_version(call, "node")
         await self._swarm.control.nodes.update(call.params["id"], version, spec)
         return call.empty(200)
 
     async def remove_node(self, call: Call) -> web.Response:
         await self._swarm.control.nodes.remove(call.params["id"], force=call.flag("force"))
         return call.empty(200)
+
+
+def read_version(call: Call, kind: str) -> int:
+    """Return the version of the object that an update was made from. Raises InvalidArgument."""
+    text = call.text("version")
+    if not text.isascii() or not text.isdecimal():
+        raise InvalidArgument(
+            f"invalid {kind} version '{text}': strconv.ParseUint: parsing \"{text}\": "
+            "invalid syntax"
+        )
+    return int(text)
+
+
+def refresh_before(refresh: Callable[[], Awaitable[None]], routes: Iterable[Route]) -> list[Route]:
+    """Return routes that call `refresh` first, to see changes just made through other managers."""
+
+    async def handle(handler: Handler, call: Call) -> web.StreamResponse:
+        await refresh()
+        return await handler(call)
+
+    return [replace(route, handler=partial(handle, route.handler)) for route in routes]

@@ -62,6 +62,11 @@ class SystemRouter:
         found = self._system.info()
         warnings = [*(found.Warnings or ()), *(found.Swarm.Warnings or ())]
         shown = to_plain(replace(found, Warnings=warnings or None))
-        if call.version < (1, 50):  # clients warn where it is missing; our rules don't need it
-            shown |= {"BridgeNfIptables": True, "BridgeNfIp6tables": True}
+        if call.version < (1, 50):  # below 1.42 clients warn if it's false; our rules don't need it
+            shown |= dict.fromkeys(
+                ("BridgeNfIptables", "BridgeNfIp6tables"), call.version < (1, 42)
+            )
+        if call.version < (1, 49):
+            for name in ("ContainerdCommit", "RuncCommit", "InitCommit"):
+                shown[name]["Expected"] = shown[name]["ID"]
         return call.reply_plain(shown)

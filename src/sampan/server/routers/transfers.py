@@ -1,11 +1,10 @@
 """Images in and out: pull and import, push, load, save."""
 
-from collections.abc import AsyncIterator, Sequence
-from typing import Any, TypedDict
+from collections.abc import Sequence
+from typing import TypedDict
 
 from aiohttp import web
 
-from sampan.engine.images.inspect import ImageInspector
 from sampan.engine.images.pull import Puller
 from sampan.engine.images.push import Pusher
 from sampan.engine.images.tar import Importer, Loader, Saver
@@ -18,8 +17,6 @@ from sampan.server.outlet import SocketOutlet
 from sampan.server.routes import Route
 
 TAR = "application/x-tar"
-
-Progress = AsyncIterator[dict[str, Any]]
 
 
 class _ImportChoices(TypedDict):
@@ -37,7 +34,6 @@ class TransfersRouter:
     pusher: Pusher
     loader: Loader
     saver: Saver
-    inspector: ImageInspector
 
     def routes(self) -> list[Route]:
         return [

@@ -135,3 +135,16 @@ def test_an_unknown_container_is_404_and_a_plain_request_400(served):
         assert b"not websocket protocol" in answer.body
 
     served(ContainerIoRouter(attacher=Cat(), logs=None).routes(), scenario)
+
+
+def test_a_refused_attach_is_plain_text_as_dockerds(served):
+    class Nobody:
+        async def attach(self, text, options):
+            raise NotFound(f"No such container: {text}")
+
+    async def scenario(client):
+        answer = await client.ask("POST /containers/x/attach")
+        assert (answer.status, answer.body) == (404, b"No such container: x\r\n")
+        assert answer.headers["Content-Type"] == "application/vnd.docker.raw-stream"
+
+    served(ContainerIoRouter(attacher=Nobody(), logs=None).routes(), scenario)

@@ -12,10 +12,11 @@ class Engine:
         return Info(**dict.fromkeys(required, ""))
 
 
-def test_old_clients_are_not_told_to_warn_of_bridges_without_filter(served):
+def test_info_has_the_members_of_older_versions_and_makes_no_client_warn(served):
     async def scenario(client):
-        for version, there in (("v1.49", True), ("v1.50", False)):
-            found = json.loads((await client.ask(f"GET /{version}/info")).body)
-            assert found.get("BridgeNfIptables", False) is there
+        for minor, filters in ((41, True), (48, False), (49, False), (50, None)):
+            found = json.loads((await client.ask(f"GET /v1.{minor}/info")).body)
+            assert found.get("BridgeNfIptables") is filters
+            assert ("Expected" in found["RuncCommit"]) is (minor < 49)
 
     served(SystemRouter(system=Engine()).routes(), scenario)

@@ -6,7 +6,7 @@ import re
 from importlib import import_module
 
 from sampan.server import routers
-from sampan.server.routers.unbuilt import unbuilt
+from sampan.server.routers.unsupported import make_refusals
 
 API = """
 GET /containers/json
@@ -140,5 +140,5 @@ def shape(method, template):
 
 def test_each_endpoint_of_the_api_is_served_or_refused():
     served = {shape(route.method, route.template) for route in built()}
-    refused = {shape(route.method, route.template) for route in unbuilt()}
+    refused = {shape(route.method, route.template) for route in make_refusals()}
     assert refused == {shape(*line.split()) for line in API.split("\n") if line} - served

@@ -3,7 +3,7 @@ import json
 from sampan.engine.containers.record import State
 from sampan.engine.containers.views.rows import Row
 from sampan.lib.dataclass import replace
-from sampan.server.keptrows import KeptRows
+from sampan.server.routers.inspection import KeptRows
 from sampan.wire import codec
 from sampan.wire.container_views import summary_for
 from unit.engine.containers.samples import container

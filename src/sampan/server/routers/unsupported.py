@@ -1,0 +1,47 @@
+"""Endpoints of the API for features that the engine lacks: managed plugins and checkpoints.
+
+They answer 501 with the feature's name; 'page not found' is for paths that the API doesn't have.
+The list of plugins is empty, and no plugin is found by name, in dockerd's words.
+"""
+
+from aiohttp import web
+
+from sampan.errors import NotFound, Unsupported
+from sampan.server.call import Call
+from sampan.server.routes import Route
+
+ENDPOINTS = (
+    ("GET", "/plugins/privileges", "managed plugins"),
+    ("POST", "/plugins/pull", "managed plugins"),
+    ("POST", "/plugins/create", "managed plugins"),
+    ("GET", "/containers/{id}/checkpoints", "checkpoints"),
+    ("POST", "/containers/{id}/checkpoints", "checkpoints"),
+    ("DELETE", "/containers/{id}/checkpoints/{checkpoint}", "checkpoints"),
+)
+
+
+def make_refusals() -> list[Route]:
+    actions = ("enable", "disable", "set", "push", "upgrade")
+    return [
+        Route("GET", "/plugins", _list_plugins),
+        Route("GET", "/plugins/{name:.*}/json", _miss_plugin),
+        Route("DELETE", "/plugins/{name:.*}", _miss_plugin),
+        *(Route("POST", f"/plugins/{{name:.*}}/{action}", _miss_plugin) for action in actions),
+        *(_make_refusal(*endpoint) for endpoint in ENDPOINTS),
+    ]
+
+
+async def _list_plugins(call: Call) -> web.Response:
+    return call.reply([])
+
+
+async def _miss_plugin(call: Call) -> web.Response:
+    raise NotFound(f'plugin "{call.params["name"]}" not found')
+
+
+def _make_refusal(method: str, template: str, feature: str) -> Route:
+    async def refuse(call: Call) -> web.StreamResponse:
+        message = f"{method} {template} is not supported by this engine"
+        raise Unsupported(message, hint=f"it has no {feature}")
+
+    return Route(method, template, refuse)
