@@ -17,7 +17,6 @@ from integration.reliability.stalls import Bench, SilentServer, Stall, clients, 
 
 PASSWORD = "a-long-password-7"
 REPOSITORY = "/v2/alice/app"
-MIRRORED = 20  # repositories
 TOKEN_S = 120.0  # a registry's token is used for so long
 WEBHOOKS = "/v2/repositories/alice/app/webhook_pipeline"
 
@@ -33,9 +32,8 @@ class _User:
         self._session = "Bearer " + json.loads(login.body)["token"]
         self.call("POST", "/v2/repositories", {"namespace": "alice", "name": "app"})
         basic = "Basic " + b64encode(f"alice:{PASSWORD}".encode()).decode()
-        scopes = "scope=repository:alice/app:pull,push"
-        scopes += "".join(f"&scope=repository:silent/app{one}:pull" for one in range(MIRRORED))
-        self._sign_in = partial(hub.call, "GET", f"/token?{scopes}", Authorization=basic)
+        path = "/token?scope=repository:alice/app:pull,push"
+        self._sign_in = partial(hub.call, "GET", path, Authorization=basic)
         self._token, self._token_s = "", -TOKEN_S
         self.blob = self.push(8 << 20)
 
@@ -94,7 +92,7 @@ def _list_stalls(user: _User, count: int, upstream: SilentServer) -> dict[str, S
             user.call("DELETE", f"{WEBHOOKS}/silent")
 
     def mirrored() -> Iterator[int]:
-        lines = [f"GET /v2/silent/app{one % MIRRORED}/manifests/{one}" for one in range(count)]
+        lines = [f"GET /v2/mirror/silent/app/manifests/{one}" for one in range(count)]
         with closing(upstream):
             for stalled in stall(list(map(request, lines))):
                 upstream.wait_for(1)
