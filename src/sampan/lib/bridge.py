@@ -123,7 +123,7 @@ async def produced(
     finally:
         if not thread.done():
             out.abandon()
-            await asyncio.gather(thread, return_exceptions=True)
+        await asyncio.gather(thread, return_exceptions=True)
         if out.outlet is not None:
             out.outlet.close()
 

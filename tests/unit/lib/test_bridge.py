@@ -1,11 +1,12 @@
 import asyncio
+import gc
 import threading
 from collections.abc import AsyncIterator
 
 import pytest
 
 from sampan.errors import Cancelled
-from sampan.lib.bridge import Readable, Writable, consumed, produced
+from sampan.lib.bridge import CHUNK_BYTES, Readable, Writable, consumed, produced
 
 
 async def _pieces(*pieces: bytes) -> AsyncIterator[bytes]:
@@ -58,6 +59,23 @@ def test_a_reader_that_leaves_ends_the_writer() -> None:
         assert ended
 
     asyncio.run(main())
+
+
+def test_the_failure_of_a_writer_whose_reader_has_left_is_not_logged(caplog) -> None:
+    def write(out: Writable) -> None:
+        out.write(bytes(CHUNK_BYTES))
+        raise BrokenPipeError
+
+    async def main() -> None:
+        stream = produced(write)
+        await anext(stream)
+        while len(asyncio.all_tasks()) > 1:  # noqa: ASYNC110 - the writer's task is private
+            await asyncio.sleep(0.001)
+        await stream.aclose()
+
+    asyncio.run(main())
+    gc.collect()
+    assert not caplog.text
 
 
 def test_consumed_feeds_the_reader_everything() -> None:
