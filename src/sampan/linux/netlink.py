@@ -15,12 +15,44 @@ from contextlib import contextmanager, suppress
 from typing import Self
 
 from sampan.linux import rtmessages, rtroutes
-from sampan.linux.rtmessages import DONE, DUMP, ERROR, HEADER, NetlinkError, Request
+from sampan.linux.rtmessages import DONE, DUMP, ERROR, NetlinkError, Request, split_messages
 
 _SOL_NETLINK = 270
 _CAP_ACK, _EXT_ACK = 10, 11  # don't echo the request in errors; add words to them
 _GET_STRICT_CHK = 12
 _BUFFER_BYTES = 1 << 16
+DUMP_TRIES = 10  # afterwards a table that never rests is taken as it came
+
+
+def ask_channel(channel: socket.socket, request: Request, sequence: int) -> list[bytes]:
+    """Send a request and return the bodies of its answers. Raises NetlinkError.
+
+    A dump is repeated if the kernel says that its table changed meanwhile.
+    """
+    for _ in range(DUMP_TRIES):
+        channel.send(request.pack(sequence))
+        found, is_interrupted = _read_answers(channel, sequence, is_dump=bool(request.flags & DUMP))
+        if not is_interrupted:
+            break
+    return found
+
+
+def _read_answers(
+    channel: socket.socket, wanted: int, *, is_dump: bool
+) -> tuple[list[bytes], bool]:
+    found: list[bytes] = []
+    is_interrupted = False
+    while is_dump or not found:
+        for kind, flags, sequence, body in split_messages(channel.recv(_BUFFER_BYTES)):
+            if sequence != wanted:
+                continue
+            is_interrupted |= bool(flags & rtmessages.DUMP_INTERRUPTED)
+            if kind == DONE:
+                return found, is_interrupted
+            if kind == ERROR:
+                raise rtmessages.parse_failure(body) or NetlinkError(errno.EPROTO, "no answer")
+            found.append(body)
+    return found, is_interrupted
 
 
 class Netlink:
@@ -52,37 +84,17 @@ class Netlink:
         failure: NetlinkError | None = None
         waiting = len(requests)
         while waiting:
-            for kind, sequence, body in self._receive():
+            for kind, _, sequence, body in split_messages(self._socket.recv(_BUFFER_BYTES)):
                 if kind == ERROR and sequence >= first:
                     waiting -= 1
                     failure = failure or rtmessages.parse_failure(body)
         if failure:
             raise failure
 
-    def _receive(self) -> Iterator[tuple[int, int, bytes]]:
-        data = self._socket.recv(_BUFFER_BYTES)
-        offset = 0
-        while offset + HEADER.size <= len(data):
-            length, kind, _, sequence, _ = HEADER.unpack_from(data, offset)
-            yield kind, sequence, data[offset + HEADER.size : offset + length]
-            offset += (length + 3) & ~3
-
     def ask(self, request: Request) -> list[bytes]:
         """The bodies of the answers: one, or as many as a dump has."""
         self._sequence += 1
-        self._socket.send(request.pack(self._sequence))
-        found: list[bytes] = []
-        while True:
-            for kind, sequence, body in self._receive():
-                if sequence != self._sequence:
-                    continue
-                if kind == DONE:
-                    return found
-                if kind == ERROR:
-                    raise rtmessages.parse_failure(body) or NetlinkError(errno.EPROTO, "no answer")
-                found.append(body)
-            if not request.flags & DUMP and found:
-                return found
+        return ask_channel(self._socket, request, self._sequence)
 
     def links(self, master: int = 0) -> list[rtmessages.Link]:
         """All, or the ports of the bridge with that index."""

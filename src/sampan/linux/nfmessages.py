@@ -10,21 +10,23 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
+from sampan.linux.netlink import Netlink
 from sampan.linux.rtmessages import (
     ACK,
     CREATE,
-    DONE,
     DUMP,
     ERROR,
     HEADER,
     REQUEST,
     NetlinkError,
+    Request,
     attr,
     attributes,
+    split_messages,
 )
 
 NETFILTER = 12  # NETLINK_NETFILTER
@@ -81,7 +83,7 @@ def _exchange(channel: socket.socket, whole: bytes, last: int) -> None:
     """Returns when the change of that number is acknowledged."""
     channel.send(whole)
     while True:
-        for kind, sequence, body in split(channel.recv(_BUFFER_BYTES)):
+        for kind, _, sequence, body in split_messages(channel.recv(_BUFFER_BYTES)):
             if kind != ERROR:
                 continue
             number = -struct.unpack_from("=i", body)[0]
@@ -93,20 +95,14 @@ def _exchange(channel: socket.socket, whole: bytes, last: int) -> None:
 
 def ask(kind: int, family: int = 0, body: bytes = b"") -> list[tuple[int, bytes]]:
     """(family, attributes) of everything of a kind."""
-    found: list[tuple[int, bytes]] = []
-    with open_channel(_BUFFER_BYTES) as channel:
-        question = Message(kind, family, body)
-        channel.send(_pack(SUBSYSTEM << 8 | kind, REQUEST | DUMP, 1, _body(question)))
-        while True:
-            for answer, _, data in split(channel.recv(_BUFFER_BYTES)):
-                if answer == DONE:
-                    return found
-                if answer == ERROR:
-                    number = -struct.unpack_from("=i", data)[0]
-                    if number == errno.ENOENT:
-                        return []
-                    raise NetlinkError(number, os.strerror(number))
-                found.append((data[0], data[GENERAL_BYTES:]))
+    request = Request(SUBSYSTEM << 8 | kind, DUMP, _body(Message(kind, family, body)))
+    try:
+        with Netlink(NETFILTER) as netlink:
+            return [(data[0], data[GENERAL_BYTES:]) for data in netlink.ask(request)]
+    except NetlinkError as error:
+        if error.errno == errno.ENOENT:
+            return []
+        raise
 
 
 def open_channel(buffer_bytes: int) -> socket.socket:
@@ -127,15 +123,6 @@ def subscribe() -> socket.socket:
     made.setsockopt(_SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES)
     made.setblocking(False)
     return made
-
-
-def split(data: bytes) -> Iterator[tuple[int, int, bytes]]:
-    """(type, sequence, body) of each message."""
-    offset = 0
-    while offset + HEADER.size <= len(data):
-        length, kind, _, sequence, _ = HEADER.unpack_from(data, offset)
-        yield kind, sequence, data[offset + HEADER.size : offset + length]
-        offset += (length + 3) & ~3
 
 
 def _pack(kind: int, flags: int, sequence: int, body: bytes) -> bytes:

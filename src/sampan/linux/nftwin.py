@@ -1,12 +1,21 @@
-"""nftables' language for tables that stand beside other people's.
+"""Run nftables commands without letting libnftables see other programs' tables.
 
-libnftables never sees those: it works in an empty network namespace, a twin, that has our own
-tables only. What the kernel gives notice of there is then done once more in the thread's namespace,
-as one transaction. So a table of a newer version that this libnftables can't read does us no harm
-(see `nfmessages`), and a command takes no longer because others have many rules.
+Before most commands libnftables reads the sets of all tables in its network namespace. That is slow
+beside thousands of foreign rules, and version 1.0 crashes on tables that 1.1 wrote. But it is the
+only compiler from nft's language to netlink messages, and it has no call that returns them.
 
-For one thread at a time. Commands speak of whole tables and of elements: rules and chains are only
-deleted with their table.
+So the commands run twice:
+
+    1. libnftables runs them in a private, empty network namespace: the twin. Only our own tables
+       exist there.
+    2. The kernel reports each change in the twin with a notice, which has the format of the request
+       that makes this change. These notices are the compiled commands.
+    3. We strip the twin's handles from them, and send them to the real namespace as one
+       transaction.
+
+The twin must have the same tables as the real namespace, so all changes go through one `NftTwin`,
+from one thread at a time. Commands may add anything, but delete only elements and whole tables: a
+rule is deleted by its handle, which differs between the namespaces.
 """
 
 from collections.abc import Iterator
@@ -16,9 +25,9 @@ from sampan.linux import namespaces
 from sampan.linux import nfmessages as nf
 from sampan.linux.nfmessages import Message
 from sampan.linux.nft import Nft, RulesetRefused
-from sampan.linux.rtmessages import CREATE, NetlinkError, attr, attributes
+from sampan.linux.rtmessages import CREATE, NetlinkError, attr, attributes, split_messages
 
-# What of a notice counts; the rest are handles and numbers that only the twin's objects have
+# The attributes (NFTA_*) to keep of each kind of notice; the others are the twin's own handles
 _KEPT = {
     nf.NEW_TABLE: {1, 2, 6},  # name, flags, notes
     nf.DELETE_TABLE: {1},
@@ -61,9 +70,11 @@ class NftTwin:
     def translate(self, commands: str) -> list[Message]:
         """What the commands are in messages; from now on the twin has it. Raises RulesetRefused."""
         self._nft.run(commands)
-        return [change for kind, body in self._drain() for change in _repeat(kind, body)]
+        return [
+            change for kind, body in self._read_notices() for change in _make_requests(kind, body)
+        ]
 
-    def _drain(self) -> Iterator[tuple[int, bytes]]:
+    def _read_notices(self) -> Iterator[tuple[int, bytes]]:
         """The kernel has queued the notices before the commands' answer."""
         while True:
             try:
@@ -72,11 +83,11 @@ class NftTwin:
                 return
             except OSError as error:
                 raise RulesetRefused(f"notices were lost: {error.strerror}", "") from error
-            for kind, _, body in nf.split(data):
+            for kind, _, _, body in split_messages(data):
                 yield kind & 0xFF, body
 
 
-def _repeat(kind: int, body: bytes) -> Iterator[Message]:
+def _make_requests(kind: int, body: bytes) -> Iterator[Message]:
     if kind not in _KEPT:  # what goes with its table, and the end of the transaction
         return
     family, data = body[0], body[nf.GENERAL_BYTES :]

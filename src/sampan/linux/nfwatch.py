@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from sampan.lib.dataclass import dataclass
 from sampan.linux.nfchains import add_table, delete_table
 from sampan.linux.nfmessages import commit, subscribe
-from sampan.linux.rtmessages import HEADER, attributes
+from sampan.linux.rtmessages import attributes, split_messages
 
 _SUBSYSTEM = 10  # NFNL_SUBSYS_NFTABLES
 _DELTABLE, _NEWCHAIN, _DELCHAIN, _NEWRULE, _DELRULE, _NEWGEN = 2, 3, 5, 6, 8, 15
@@ -116,9 +116,6 @@ def _author(found: dict[int, bytes]) -> int:
 
 
 def _messages(data: bytes) -> Iterator[tuple[int, bytes]]:
-    offset = 0
-    while offset + HEADER.size <= len(data):
-        length, kind, _, _, _ = HEADER.unpack_from(data, offset)
+    for kind, _, _, body in split_messages(data):
         if kind >> 8 == _SUBSYSTEM:
-            yield kind & 0xFF, data[offset + HEADER.size : offset + length]
-        offset += (length + 3) & ~3
+            yield kind & 0xFF, body

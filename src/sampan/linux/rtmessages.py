@@ -14,6 +14,7 @@ from sampan.lib.dataclass import dataclass
 _NEWLINK, _DELLINK, _GETLINK, _SETLINK = 16, 17, 18, 19
 REQUEST, ACK, DUMP = 1, 4, 0x300  # NLM_F_*
 REPLACE, EXCL, CREATE = 0x100, 0x200, 0x400
+DUMP_INTERRUPTED = 0x10  # NLM_F_DUMP_INTR: the table changed meanwhile, entries may be missing
 ERROR, DONE = 2, 3  # NLMSG_*
 
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINK, _IFLA_MASTER = 1, 3, 4, 5, 10
@@ -108,20 +109,20 @@ def attr(kind: int, data: bytes) -> bytes:
     return struct.pack("=HH", len(data) + 4, kind) + data + b"\0" * (-len(data) % 4)
 
 
-def _nest(kind: int, *parts: bytes) -> bytes:
+def nest(kind: int, *parts: bytes) -> bytes:
     return attr(kind | _NLA_NESTED, b"".join(parts))
 
 
-def _text(kind: int, text: str) -> bytes:
-    return attr(kind, text.encode() + b"\0")
+def pack_text(kind: int, value: str) -> bytes:
+    return attr(kind, value.encode() + b"\0")
 
 
 def u32(kind: int, value: int) -> bytes:
     return attr(kind, struct.pack("=I", value))
 
 
-def _mac(text: str) -> bytes:
-    return bytes.fromhex(text.replace(":", ""))
+def pack_mac(mac: str) -> bytes:
+    return bytes.fromhex(mac.replace(":", ""))
 
 
 def attributes(data: bytes, offset: int = 0) -> Iterator[tuple[int, bytes]]:
@@ -134,6 +135,30 @@ def attributes(data: bytes, offset: int = 0) -> Iterator[tuple[int, bytes]]:
         offset += (length + 3) & ~3
 
 
+def split_messages(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
+    """Yield type, flags, sequence number and body of each message in a datagram."""
+    offset = 0
+    while offset + HEADER.size <= len(data):
+        length, kind, flags, sequence, _ = HEADER.unpack_from(data, offset)
+        yield kind, flags, sequence, data[offset + HEADER.size : offset + length]
+        offset += (length + 3) & ~3
+
+
+def _pack_link(name: str = "", *, index: int = 0, up: bool = False, mtu: int = 0) -> bytes:
+    """Return the beginning of a message about a link, which is named or has an index."""
+    body = _IFINFO.pack(socket.AF_UNSPEC, 0, index, _IFF_UP * up, _IFF_UP * up)
+    return (
+        body
+        + (pack_text(_IFLA_IFNAME, name) if name else b"")
+        + (u32(_IFLA_MTU, mtu) if mtu else b"")
+    )
+
+
+def _create_link(kind: str, body: bytes, *settings: bytes) -> Request:
+    info = pack_text(_INFO_KIND, kind) + (nest(_INFO_DATA, *settings) if settings else b"")
+    return Request(_NEWLINK, ACK | CREATE | EXCL, body + nest(_IFLA_LINKINFO, info))
+
+
 def set_up(index: int, *, up: bool = True) -> Request:
     body = _IFINFO.pack(socket.AF_UNSPEC, 0, index, _IFF_UP if up else 0, _IFF_UP)
     return Request(_SETLINK, ACK, body)
@@ -142,13 +167,13 @@ def set_up(index: int, *, up: bool = True) -> Request:
 def set_ipv4_setting(index: int, number: int, value: int) -> Request:
     """One of net/ipv4/conf/<interface>, without the way through /proc/sys, which takes longer with
     each network namespace."""
-    conf = _nest(socket.AF_INET, _nest(_INET_CONF, u32(number, value)))
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) + _nest(_IFLA_AF_SPEC, conf)
+    conf = nest(socket.AF_INET, nest(_INET_CONF, u32(number, value)))
+    body = _pack_link(index=index) + nest(_IFLA_AF_SPEC, conf)
     return Request(_SETLINK, ACK, body)
 
 
 def set_master(index: int, master: int) -> Request:
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) + u32(_IFLA_MASTER, master)
+    body = _pack_link(index=index) + u32(_IFLA_MASTER, master)
     return Request(_SETLINK, ACK, body)
 
 
@@ -157,9 +182,9 @@ def bridge_port(name: str, *, hairpin: bool, isolated: bool = False) -> Request:
     options = attr(_BRPORT_MODE, bytes([hairpin]))
     if isolated:
         options += attr(_BRPORT_ISOLATED, b"\1")
-    info = _text(_INFO_SLAVE_KIND, "bridge") + _nest(_INFO_SLAVE_DATA, options)
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + _text(_IFLA_IFNAME, name)
-    return Request(_NEWLINK, ACK, body + _nest(_IFLA_LINKINFO, info))
+    info = pack_text(_INFO_SLAVE_KIND, "bridge") + nest(_INFO_SLAVE_DATA, options)
+    body = _pack_link(name)
+    return Request(_NEWLINK, ACK, body + nest(_IFLA_LINKINFO, info))
 
 
 def create_bridge(name: str, *, mac: str = "", mtu: int = 0, snooping: bool = True) -> Request:
@@ -167,116 +192,90 @@ def create_bridge(name: str, *, mac: str = "", mtu: int = 0, snooping: bool = Tr
 
     With `snooping` the bridge learns who listens to which multicast group.
     """
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, _IFF_UP, _IFF_UP) + _text(_IFLA_IFNAME, name)
-    if mac:
-        body += attr(_IFLA_ADDRESS, _mac(mac))
-    if mtu:
-        body += u32(_IFLA_MTU, mtu)
-    data = b"" if snooping else _nest(_INFO_DATA, attr(_BR_MCAST_SNOOPING, b"\0"))
-    body += _nest(_IFLA_LINKINFO, _text(_INFO_KIND, "bridge") + data)
-    return Request(_NEWLINK, ACK | CREATE | EXCL, body)
+    body = _pack_link(name, up=True, mtu=mtu) + (attr(_IFLA_ADDRESS, pack_mac(mac)) if mac else b"")
+    return _create_link("bridge", body, *(() if snooping else [attr(_BR_MCAST_SNOOPING, b"\0")]))
 
 
 def create_plain(kind: str, name: str, *, netns: int | None = None, mtu: int = 0) -> Request:
-    """A link of a kind that needs no more than its name; still down."""
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + _text(_IFLA_IFNAME, name)
-    body += u32(_IFLA_MTU, mtu) if mtu else b""
-    body += b"" if netns is None else u32(_IFLA_NET_NS_FD, netns)
-    return Request(
-        _NEWLINK, ACK | CREATE | EXCL, body + _nest(_IFLA_LINKINFO, _text(_INFO_KIND, kind))
-    )
+    """Return the request for a link of a kind that has no settings. The link is down."""
+    place = b"" if netns is None else u32(_IFLA_NET_NS_FD, netns)
+    return _create_link(kind, _pack_link(name, mtu=mtu) + place)
 
 
 def create_veth(veth: Veth) -> Request:
-    """Both ends in one message: the near one up and in its bridge, the far one still down."""
-    mtu = u32(_IFLA_MTU, veth.mtu) if veth.mtu else b""
-    peer = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + _text(_IFLA_IFNAME, veth.peer) + mtu
-    peer += attr(_IFLA_ADDRESS, _mac(veth.peer_mac)) + u32(_IFLA_NET_NS_FD, veth.peer_netns)
-    data = _nest(_INFO_DATA, attr(_VETH_INFO_PEER, peer))
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, _IFF_UP, _IFF_UP) + _text(_IFLA_IFNAME, veth.name)
-    body += mtu + u32(_IFLA_MASTER, veth.master)
-    body += _nest(_IFLA_LINKINFO, _text(_INFO_KIND, "veth") + data)
-    return Request(_NEWLINK, ACK | CREATE | EXCL, body)
+    """Return the request for a veth pair: the near end up and in its bridge, the far end down."""
+    peer = _pack_link(veth.peer, mtu=veth.mtu) + attr(_IFLA_ADDRESS, pack_mac(veth.peer_mac))
+    peer += u32(_IFLA_NET_NS_FD, veth.peer_netns)
+    body = _pack_link(veth.name, up=True, mtu=veth.mtu) + u32(_IFLA_MASTER, veth.master)
+    return _create_link("veth", body, attr(_VETH_INFO_PEER, peer))
 
 
 def create_veth_pair(name: str, peer: str) -> list[Request]:
-    """Both ends here, both up (which an end without the other can't be): what one sends the
-    other gets."""
-    far = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + _text(_IFLA_IFNAME, peer)
-    data = _nest(_INFO_DATA, attr(_VETH_INFO_PEER, far))
-    near = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + _text(_IFLA_IFNAME, name)
-    near += _nest(_IFLA_LINKINFO, _text(_INFO_KIND, "veth") + data)
-    up = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, _IFF_UP, _IFF_UP)
+    """Return the requests for a veth pair with both ends up, and in this namespace."""
     return [
-        Request(_NEWLINK, ACK | CREATE | EXCL, near),
-        *(Request(_SETLINK, ACK, up + _text(_IFLA_IFNAME, end)) for end in (name, peer)),
+        _create_link("veth", _pack_link(name), attr(_VETH_INFO_PEER, _pack_link(peer))),
+        *(Request(_SETLINK, ACK, _pack_link(end, up=True)) for end in (name, peer)),
     ]
 
 
+def _pack_child(link: Macvlan | Ipvlan) -> bytes:
+    place = u32(_IFLA_LINK, link.parent) + u32(_IFLA_NET_NS_FD, link.netns)
+    return _pack_link(link.name, mtu=link.mtu) + place
+
+
 def create_macvlan(link: Macvlan) -> Request:
-    """Made in the namespace where it belongs; still down."""
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + _text(_IFLA_IFNAME, link.name)
-    body += u32(_IFLA_LINK, link.parent) + u32(_IFLA_NET_NS_FD, link.netns)
-    body += attr(_IFLA_ADDRESS, _mac(link.mac))
-    if link.mtu:
-        body += u32(_IFLA_MTU, link.mtu)
-    data = _nest(_INFO_DATA, u32(_MACVLAN_MODE, MACVLAN_MODES[link.mode]))
-    body += _nest(_IFLA_LINKINFO, _text(_INFO_KIND, "macvlan") + data)
-    return Request(_NEWLINK, ACK | CREATE | EXCL, body)
+    """Return the request for a macvlan interface in its namespace. The link is down."""
+    body = _pack_child(link) + attr(_IFLA_ADDRESS, pack_mac(link.mac))
+    return _create_link("macvlan", body, u32(_MACVLAN_MODE, MACVLAN_MODES[link.mode]))
 
 
 def create_ipvlan(link: Ipvlan) -> Request:
-    """Made in the namespace where it belongs; still down."""
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + _text(_IFLA_IFNAME, link.name)
-    body += u32(_IFLA_LINK, link.parent) + u32(_IFLA_NET_NS_FD, link.netns)
-    if link.mtu:
-        body += u32(_IFLA_MTU, link.mtu)
-    data = _nest(
-        _INFO_DATA,
-        attr(_IPVLAN_MODE, struct.pack("=H", IPVLAN_MODES[link.mode])),
-        attr(_IPVLAN_FLAGS, struct.pack("=H", IPVLAN_FLAGS[link.flag])),
-    )
-    body += _nest(_IFLA_LINKINFO, _text(_INFO_KIND, "ipvlan") + data)
-    return Request(_NEWLINK, ACK | CREATE | EXCL, body)
+    """Return the request for an ipvlan interface in its namespace. The link is down."""
+    mode = attr(_IPVLAN_MODE, struct.pack("=H", IPVLAN_MODES[link.mode]))
+    flag = attr(_IPVLAN_FLAGS, struct.pack("=H", IPVLAN_FLAGS[link.flag]))
+    return _create_link("ipvlan", _pack_child(link), mode, flag)
 
 
 def create_vlan(name: str, parent: int, number: int) -> Request:
-    """The tagged part `number` of what goes over `parent`; up."""
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, _IFF_UP, _IFF_UP) + _text(_IFLA_IFNAME, name)
-    data = _nest(_INFO_DATA, attr(_VLAN_ID, struct.pack("=H", number)))
-    body += u32(_IFLA_LINK, parent) + _nest(_IFLA_LINKINFO, _text(_INFO_KIND, "vlan") + data)
-    return Request(_NEWLINK, ACK | CREATE | EXCL, body)
+    """Return the request for the interface of VLAN `number` on `parent`. The link is up."""
+    body = _pack_link(name, up=True) + u32(_IFLA_LINK, parent)
+    return _create_link("vlan", body, attr(_VLAN_ID, struct.pack("=H", number)))
+
+
+def create_vxlan_link(name: str, mtu: int, bridge: int, netns: int | None, *data: bytes) -> Request:
+    """Return the request for a VXLAN device with the settings `data`, up and in its bridge."""
+    body = _pack_link(name, up=True, mtu=mtu) + u32(_IFLA_MASTER, bridge)
+    return _create_link(
+        "vxlan", body + (b"" if netns is None else u32(_IFLA_NET_NS_FD, netns)), *data
+    )
 
 
 def delete_link(index: int) -> Request:
     """Blocks for tens of milliseconds: the kernel waits until nobody can use the link."""
-    return Request(_DELLINK, ACK, _IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0))
+    return Request(_DELLINK, ACK, _pack_link(index=index))
 
 
 def delete_links(indexes: Iterable[int], group: int) -> list[Request]:
     """Delete links together, so that the kernel waits once. `group`: a number that no link has."""
     number = u32(_IFLA_GROUP, group)
-    joining = [
-        Request(_SETLINK, ACK, _IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) + number)
-        for index in indexes
-    ]
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + number
+    joining = [Request(_SETLINK, ACK, _pack_link(index=index) + number) for index in indexes]
+    body = _pack_link() + number
     return [*joining, Request(_DELLINK, ACK, body)]
 
 
 def get_links(master: int = 0) -> Request:
     """All, or a bridge's ports."""
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0)
+    body = _pack_link()
     return Request(_GETLINK, DUMP, body + (u32(_IFLA_MASTER, master) if master else b""))
 
 
 def get_link(name: str) -> Request:
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + _text(_IFLA_IFNAME, name)
+    body = _pack_link(name)
     return Request(_GETLINK, 0, body)
 
 
 def get_link_at(index: int) -> Request:
-    return Request(_GETLINK, 0, _IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0))
+    return Request(_GETLINK, 0, _pack_link(index=index))
 
 
 def parse_failure(body: bytes) -> NetlinkError | None:

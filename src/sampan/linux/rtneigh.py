@@ -13,20 +13,27 @@ from ipaddress import ip_address
 
 from sampan.lib.dataclass import dataclass
 from sampan.linux.netlink import Netlink
-from sampan.linux.rtmessages import ACK, DUMP, Request, attributes, get_link
+from sampan.linux.rtmessages import (
+    ACK,
+    CREATE,
+    DUMP,
+    REPLACE,
+    Request,
+    attr,
+    attributes,
+    create_vxlan_link,
+    get_link,
+    pack_mac,
+    u32,
+)
 
-_NEWLINK, _NEWNEIGH, _DELNEIGH, _GETNEIGH = 16, 28, 29, 30
-_REPLACE, _EXCL, _CREATE = 0x100, 0x200, 0x400
+_NEWNEIGH, _DELNEIGH, _GETNEIGH = 28, 29, 30
 _AF_BRIDGE = 7
-_IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO = 3, 4, 10, 18
-_IFLA_NET_NS_FD = 28
-_INFO_KIND, _INFO_DATA = 1, 2
+_IFLA_LINKINFO, _INFO_DATA = 18, 2
 _VXLAN_ID, _VXLAN_LOCAL, _VXLAN_LEARNING, _VXLAN_PROXY, _VXLAN_PORT = 1, 4, 7, 11, 15
 _NDA_DST, _NDA_LLADDR = 1, 2
 _NUD_PERMANENT = 0x80
 _NTF_SELF = 0x02
-_NESTED = 0x8000
-_IFF_UP = 1
 _IFINFO = struct.Struct("=BxHiII")
 _NDMSG = struct.Struct("=BxHiHBB")
 
@@ -43,41 +50,23 @@ class Vxlan:
     mtu: int
 
 
-def _attr(kind: int, data: bytes) -> bytes:
-    return struct.pack("=HH", len(data) + 4, kind) + data + b"\0" * (-len(data) % 4)
-
-
-def _mac(text: str) -> bytes:
-    return bytes.fromhex(text.replace(":", ""))
-
-
 def create_vxlan(link: Vxlan, netns: int | None = None) -> Request:
     """Up, in its bridge; knows nobody yet. In the namespace `netns`, while its tunnels begin in the
     present one."""
-    data = b"".join(
-        (
-            _attr(_VXLAN_ID, struct.pack("=I", link.vni)),
-            _attr(_VXLAN_LOCAL, ip_address(link.local).packed),
-            _attr(_VXLAN_LEARNING, b"\0"),
-            _attr(_VXLAN_PROXY, b"\1"),
-            _attr(_VXLAN_PORT, struct.pack(">H", link.port)),
-        )
+    return create_vxlan_link(
+        *(link.name, link.mtu, link.bridge, netns),
+        u32(_VXLAN_ID, link.vni),
+        attr(_VXLAN_LOCAL, ip_address(link.local).packed),
+        attr(_VXLAN_LEARNING, b"\0"),
+        attr(_VXLAN_PROXY, b"\1"),
+        attr(_VXLAN_PORT, struct.pack(">H", link.port)),
     )
-    info = _attr(_INFO_KIND, b"vxlan\0") + _attr(_INFO_DATA | _NESTED, data)
-    body = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, _IFF_UP, _IFF_UP)
-    body += _attr(_IFLA_IFNAME, link.name.encode() + b"\0")
-    body += _attr(_IFLA_MTU, struct.pack("=I", link.mtu))
-    body += _attr(_IFLA_MASTER, struct.pack("=I", link.bridge))
-    if netns is not None:
-        body += _attr(_IFLA_NET_NS_FD, struct.pack("=I", netns))
-    body += _attr(_IFLA_LINKINFO | _NESTED, info)
-    return Request(_NEWLINK, ACK | _CREATE | _EXCL, body)
 
 
 def _entry(family: int, index: int, flags: int, destination: str, mac: str) -> bytes:
     body = _NDMSG.pack(family, 0, index, _NUD_PERMANENT, flags, 0)
-    body += _attr(_NDA_DST, ip_address(destination).packed)
-    return body + (_attr(_NDA_LLADDR, _mac(mac)) if mac else b"")
+    body += attr(_NDA_DST, ip_address(destination).packed)
+    return body + (attr(_NDA_LLADDR, pack_mac(mac)) if mac else b"")
 
 
 def _family(address: str) -> socket.AddressFamily:
@@ -86,7 +75,7 @@ def _family(address: str) -> socket.AddressFamily:
 
 def set_neighbour(index: int, address: str, mac: str) -> Request:
     body = _entry(_family(address), index, 0, address, mac)
-    return Request(_NEWNEIGH, ACK | _CREATE | _REPLACE, body)
+    return Request(_NEWNEIGH, ACK | CREATE | REPLACE, body)
 
 
 def drop_neighbour(index: int, address: str) -> Request:
@@ -96,7 +85,7 @@ def drop_neighbour(index: int, address: str) -> Request:
 def set_tunnel(index: int, mac: str, end: str) -> Request:
     """What is for `mac` goes to the tunnel end `end`."""
     body = _entry(_AF_BRIDGE, index, _NTF_SELF, end, mac)
-    return Request(_NEWNEIGH, ACK | _CREATE | _REPLACE, body)
+    return Request(_NEWNEIGH, ACK | CREATE | REPLACE, body)
 
 
 def drop_tunnel(index: int, mac: str, end: str) -> Request:

@@ -10,20 +10,11 @@ Messages: <linux/inet_diag.h>, <linux/sock_diag.h>; sock_diag(7).
 import errno
 import socket
 import struct
-from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from sampan.lib.dataclass import dataclass
-from sampan.linux.rtmessages import (
-    ACK,
-    DONE,
-    DUMP,
-    ERROR,
-    HEADER,
-    REQUEST,
-    NetlinkError,
-    parse_failure,
-)
+from sampan.linux.netlink import Netlink
+from sampan.linux.rtmessages import ACK, DUMP, NetlinkError, Request
 
 _NETLINK_SOCK_DIAG = 4
 _BY_FAMILY, _DESTROY = 20, 21
@@ -52,53 +43,22 @@ def established(*, local_port: int = 0, remote_port: int = 0) -> list[Connection
     """Connections with these ports (0: any). Raises NetlinkError."""
     id_ = _PORTS.pack(local_port, remote_port).ljust(_ID_BYTES, b"\0")
     found: list[Connection] = []
-    with _channel() as channel:
+    with Netlink(_NETLINK_SOCK_DIAG) as netlink:
         for family in (socket.AF_INET, socket.AF_INET6):
             wanted = _REQUEST.pack(family, socket.IPPROTO_TCP, 0, 1 << _ESTABLISHED) + id_
-            _send(channel, _BY_FAMILY, DUMP, wanted)
-            found += [_connection(body) for body in _read_dump(channel)]
+            found += map(_connection, netlink.ask(Request(_BY_FAMILY, DUMP, wanted)))
     return found
 
 
 def abort(connection: Connection) -> None:
     """Nothing if it has ended meanwhile. Raises NetlinkError: EOPNOTSUPP by kernels that can't."""
     wanted = _REQUEST.pack(connection.family, socket.IPPROTO_TCP, 0, _ANY_STATE)
-    with _channel() as channel:
-        _send(channel, _DESTROY, ACK, wanted + connection.id)
-        for kind, body in _receive(channel):
-            failure = parse_failure(body) if kind == ERROR else None
-            if failure and failure.errno != errno.ENOENT:
-                raise failure
-
-
-def _channel() -> socket.socket:
-    kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC
-    channel = socket.socket(socket.AF_NETLINK, kind, _NETLINK_SOCK_DIAG)
-    channel.bind((0, 0))
-    return channel
-
-
-def _send(channel: socket.socket, kind: int, flags: int, body: bytes) -> None:
-    channel.send(HEADER.pack(HEADER.size + len(body), kind, flags | REQUEST, 1, 0) + body)
-
-
-def _read_dump(channel: socket.socket) -> Iterator[bytes]:
-    while True:
-        for kind, body in _receive(channel):
-            if kind == DONE:
-                return
-            if kind == ERROR:
-                raise parse_failure(body) or NetlinkError(errno.EPROTO, "no answer")
-            yield body
-
-
-def _receive(channel: socket.socket) -> Iterator[tuple[int, bytes]]:
-    data = channel.recv(1 << 16)
-    offset = 0
-    while offset + HEADER.size <= len(data):
-        length, kind, _, _, _ = HEADER.unpack_from(data, offset)
-        yield kind, data[offset + HEADER.size : offset + length]
-        offset += (length + 3) & ~3
+    with Netlink(_NETLINK_SOCK_DIAG) as netlink:
+        try:
+            netlink.execute(Request(_DESTROY, ACK, wanted + connection.id))
+        except NetlinkError as error:
+            if error.errno != errno.ENOENT:
+                raise
 
 
 def _connection(body: bytes) -> Connection:

@@ -21,6 +21,7 @@ from sampan.linux.rtmessages import (
     attr,
     attributes,
     create_plain,
+    nest,
     u32,
 )
 
@@ -30,7 +31,6 @@ _NETLINK_GENERIC = 16
 _CONTROL, _GET_FAMILY, _FAMILY_ID, _FAMILY_NAME = 16, 3, 1, 2
 _SET_DEVICE = 1
 _GENERIC = struct.Struct("=BBH")  # command, version, nothing
-_NESTED = 0x8000
 _IFNAME, _PRIVATE_KEY, _FLAGS, _LISTEN_PORT, _PEERS = 2, 3, 5, 6, 8
 _REPLACE_PEERS = 1
 _PEER_KEY, _PEER_FLAGS, _PEER_ENDPOINT, _PEER_ALLOWED = 1, 3, 4, 9
@@ -86,7 +86,7 @@ def configure(
         own += u32(_FLAGS, _REPLACE_PEERS) if afresh else b""
         netlink.execute(Request(family, ACK, body + own))
         for each in nested:  # a message has room for some dozens only
-            netlink.execute(Request(family, ACK, body + attr(_PEERS | _NESTED, each)))
+            netlink.execute(Request(family, ACK, body + nest(_PEERS, each)))
 
 
 def _peer(peer: Peer) -> bytes:
@@ -97,14 +97,14 @@ def _peer(peer: Peer) -> bytes:
         + attr(_ALLOWED_LENGTH, b"\x20")
     )
     endpoint = struct.pack("=H", socket.AF_INET) + struct.pack(">H", peer.port) + address
-    return attr(
-        _NESTED,
+    return nest(
+        0,
         attr(_PEER_KEY, peer.key)
         + u32(_PEER_FLAGS, _REPLACE_ALLOWED)
         + attr(_PEER_ENDPOINT, endpoint + bytes(8))
-        + attr(_PEER_ALLOWED | _NESTED, attr(_NESTED, allowed)),
+        + nest(_PEER_ALLOWED, nest(0, allowed)),
     )
 
 
 def _removal(key: bytes) -> bytes:
-    return attr(_NESTED, attr(_PEER_KEY, key) + u32(_PEER_FLAGS, _REMOVE))
+    return nest(0, attr(_PEER_KEY, key) + u32(_PEER_FLAGS, _REMOVE))
