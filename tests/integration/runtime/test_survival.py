@@ -137,6 +137,23 @@ def test_a_killed_zygote_harms_nobody_and_is_replaced(bench, run):
     run(scenario)
 
 
+def test_a_stopped_zygote_is_replaced(bench, run, monkeypatch):
+    monkeypatch.setattr("sampan.runtime.monitor.client.STUCK_S", 0)
+
+    async def scenario(service):
+        old = service.zygote_pid
+        os.kill(old, signal.SIGSTOP)
+        waiting = await service.begin(bench.spec("true"))
+        other = await service.create(bench.spec("true"))
+        os.kill(old, signal.SIGCONT)
+        await waiting.await_ready()
+        for task in (other, waiting):
+            await task.launch()
+            assert (await finish(task)).code == 0
+
+    run(scenario)
+
+
 def children_of(pid: int) -> list[int]:
     return [int(p) for p in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 

@@ -6,12 +6,15 @@ said on them is in control.py and, for raw streams, `request_line`.
 """
 
 import asyncio
+import fcntl
 import json
 import logging
 import os
 import socket
 import subprocess
 import sys
+import termios
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -21,6 +24,8 @@ from sampan.linux.nulldevice import open_null
 from sampan.runtime.monitor import zygote
 from sampan.runtime.monitor.connections import SOCKET_NAME
 from sampan.runtime.monitor.control import RUNTIME_S, MonitorGone, MonitorSilent
+
+STUCK_S = 10.0  # a zygote that leaves a request unread for so long is replaced
 
 log = logging.getLogger(__name__)
 
@@ -36,6 +41,8 @@ class Zygote:
         self._groups = list(map(str, groups))
         self._process: subprocess.Popen[bytes] | None = None
         self._channel: socket.socket | None = None
+        self._replaced: list[subprocess.Popen[bytes]] = []
+        self._idle_at = 0.0  # when it had last read all requests
 
     @property
     def pid(self) -> int | None:
@@ -57,21 +64,28 @@ class Zygote:
         finally:
             os.close(null)
             theirs.close()
+        ours.setblocking(False)
         self._channel = ours
         log.info(fields("zygote started", pid=self._process.pid))
 
     def close(self) -> None:
         """End the zygote; monitors stay."""
+        self._let_go()
+        while self._replaced:
+            process = self._replaced.pop()
+            try:
+                process.wait(2.0)
+            except subprocess.TimeoutExpired:
+                process.kill()
+                process.wait()
+
+    def _let_go(self) -> None:
+        """Close the zygote's channel: it serves the requests that it has, and ends."""
         if self._channel is not None:
             self._channel.close()
-            self._channel = None
-        if self._process is not None:
-            try:
-                self._process.wait(2.0)
-            except subprocess.TimeoutExpired:
-                self._process.kill()
-                self._process.wait()
-            self._process = None
+        known = filter(None, (*self._replaced, self._process))
+        self._replaced = [process for process in known if process.poll() is None]
+        self._channel = self._process = None
 
     def spawn(self, state_dir: Path, program: int | None = None) -> socket.socket:
         """Ask for a monitor of `state_dir`; returns its first control connection.
@@ -86,8 +100,8 @@ class Zygote:
                 try:
                     self._send(state_dir, descriptors)
                 except OSError:
-                    log.warning(fields("zygote gone, starting another", pid=self.pid))
-                    self.close()
+                    log.warning(fields("zygote gone or stuck, starting another", pid=self.pid))
+                    self._let_go()
                     self.start()
                     self._send(state_dir, descriptors)
         except BaseException:
@@ -99,6 +113,10 @@ class Zygote:
         if self._channel is None:
             self.start()
         assert self._channel is not None
+        if fcntl.ioctl(self._channel, termios.TIOCOUTQ, bytes(4)) == bytes(4):
+            self._idle_at = time.monotonic()
+        elif time.monotonic() - self._idle_at > STUCK_S:
+            raise TimeoutError
         socket.send_fds(self._channel, [os.fsencode(state_dir)], descriptors)
 
 
