@@ -11,7 +11,7 @@ can fail undoes the ones before it; `destroy` may be called at any time, any num
 
 import logging
 import socket
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -120,7 +120,7 @@ class Controller:
     # --- sandboxes ---------------------------------------------------------------------------
 
     def create_sandbox(self, container_id: str, make: namespaces.MakeNetns | None = None) -> Path:
-        path = self._settings.netns_root / container_id
+        path = self.sandbox_path(container_id)
         if container_id in self._sandboxes:
             self.destroy(container_id)
         namespaces.remove_netns(path)
@@ -133,9 +133,9 @@ class Controller:
         found = self._sandboxes.pop(container_id, None)
         with ExitStack() as steps:  # each is done even if another fails; the last one first
             steps.callback(self._vips.forget, container_id)
-            steps.callback(namespaces.remove_netns, self._settings.netns_root / container_id)
+            steps.callback(namespaces.remove_netns, self.sandbox_path(container_id))
             for endpoint in found.endpoints.values() if found else ():
-                steps.callback(self._release, self._settings.netns_root / container_id, endpoint)
+                steps.callback(self._release, self.sandbox_path(container_id), endpoint)
             steps.callback(self._publisher.withdraw, container_id)
 
     def _release(self, path: Path, endpoint: Endpoint) -> None:
@@ -148,13 +148,8 @@ class Controller:
         path = self._sandboxes[container_id].path
         return dns_sockets.open_name_server(path, visible=visible, restored=restored)
 
-    def open_socket(
-        self, container_id: str, family: socket.AddressFamily, kind: socket.SocketKind
-    ) -> socket.socket:
-        found = self._sandboxes.get(container_id)
-        if found is None:
-            raise NotFound(f"container {container_id} has no network sandbox")
-        return sandbox.open_socket(found.path, family, kind)
+    def sandbox_path(self, container_id: str) -> Path:
+        return self._settings.netns_root / container_id
 
     # --- endpoints ---------------------------------------------------------------------------
 
@@ -177,7 +172,7 @@ class Controller:
         endpoints.check_request(network, request)
         if network.driver == OVERLAY and not request.ipv4:
             raise NoPlace
-        path = self._settings.netns_root / container_id
+        path = self.sandbox_path(container_id)
         found = self._sandboxes.setdefault(container_id, Sandbox(path))
         if network.id in found.endpoints:
             raise Denied(
@@ -281,7 +276,7 @@ class Controller:
     def _refresh_view(self, found: Sandbox) -> None:
         networks = {end.network_id: end.network_name for end in found.endpoints.values()}
         links = {
-            alias.lower(): name.lower()
+            (end.network_id, alias.lower()): name.lower()
             for end in found.endpoints.values()
             for name, alias in end.links
         }
@@ -324,26 +319,9 @@ class Controller:
         host_ip = network.options.get(OPTION_HOST_IP) or self._settings.host_ip
         return self._publisher.publish(container_id, target, requests, host_ip)
 
-    def doors(self, container_id: str) -> list[tuple[socket.socket, int]]:
-        return self._publisher.doors(container_id)
-
-    def relay_target(self, container_id: str, family: socket.AddressFamily) -> str:
-        """Where a relay leads now: the way that clients came first. From any thread."""
-        target = self._publisher.target(container_id)
-        if family == socket.AF_INET:
-            return target.ipv4
-        return target.ipv6 or target.ipv4
-
     def interface_at(self, index: int) -> str:
         """The name of the host's interface with this index; "" if it is gone."""
         return self._attachments.interface_at(index)
-
-    def unpublish_ports(self, container_id: str, ports: Collection[tuple[str, int]]) -> None:
-        """Only these (protocol, host port)."""
-        self._publisher.withdraw_ports(container_id, ports)
-
-    def unpublish(self, container_id: str) -> None:
-        self._publisher.withdraw(container_id)
 
     # --- after a restart ---------------------------------------------------------------------
 
@@ -354,7 +332,7 @@ class Controller:
 
         A network that is gone, or couldn't be set up, is left out.
         """
-        path = self._settings.netns_root / container_id
+        path = self.sandbox_path(container_id)
         if any(end.interface for end in restored) and not namespaces.is_netns(path):
             raise NotFound(f"the network sandbox of container {container_id} is gone")
         found = self._sandboxes[container_id] = Sandbox(path)

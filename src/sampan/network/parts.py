@@ -95,7 +95,7 @@ def open_parts(
         vips=vips,
         ways=ways,
     )
-    mesh = Mesh(settings=settings, controller=controller)
+    mesh = Mesh(settings=settings, controller=controller, publisher=publisher)
     return Parts(
         settings=settings,
         netlink=netlink,

@@ -35,6 +35,7 @@ from sampan.network.model import (
 )
 from sampan.network.options import check_options
 
+_LONGEST_NAME = 255
 _LOCAL_LENGTH = 48
 _LINK_LOCAL = ip_network("fe80::/64")
 
@@ -54,6 +55,8 @@ def check_spec(spec: NetworkSpec) -> None:
 def check_name(name: str) -> None:
     if not name.strip():
         raise InvalidArgument("invalid network name: name is empty")
+    if len(name) > _LONGEST_NAME:
+        raise InvalidArgument(f"invalid network name: more than {_LONGEST_NAME} characters")
     if name in {*PREDEFINED, "default"}:  # the mode "default" means one of them
         raise Denied(f"operation is not permitted on predefined {name} network ")
 

@@ -36,7 +36,7 @@ from sampan.network.model import (
     PortRequest,
     PublishedPort,
 )
-from sampan.network.names.resolvers import Expected, Resolvers, Sockets
+from sampan.network.names.resolvers import Resolvers, ResolverSettings, Sockets
 from sampan.network.names.table import NameTable
 from sampan.network.networks import Documents, NetworkTable
 from sampan.network.overlay.applier import Applier
@@ -138,6 +138,10 @@ class NetworkService:
             spec = fill_in(spec, self._table.find_name(spec.config_from))
         return self._parts.provisioner.create(spec)
 
+    async def list_warnings(self, network: Network) -> Sequence[str]:
+        """Return a warning for each subnet of a bridge that another interface of the host has."""
+        return await self._call(self._parts.provisioner.list_warnings, network)
+
     async def remove(self, text: str) -> Network:
         return await self._call(self._remove, text)
 
@@ -184,7 +188,7 @@ class NetworkService:
     async def _expect(self, container_id: str, sandbox: NewSandbox) -> None:
         await self._resolvers.stop(container_id)
         servers = tuple(sandbox.dns) or self._settings.names.servers
-        self._resolvers.expect(container_id, Expected(servers, visible=sandbox.sees_rules))
+        self._resolvers.expect(container_id, ResolverSettings(servers, visible=sandbox.sees_rules))
 
     def sandbox_path(self, container_id: str) -> Path:
         """Where its namespace is, or will be."""
@@ -322,7 +326,7 @@ class NetworkService:
 
     async def unpublish(self, container_id: str) -> None:
         await self._relays.stop(container_id)
-        await self._call(self._controller.unpublish, container_id)
+        await self._call(self._parts.publisher.withdraw, container_id)
 
     # --- after a restart of the daemon -------------------------------------------------------
 
@@ -338,7 +342,7 @@ class NetworkService:
         """Take up a running container. Raises NotFound if its namespace is gone."""
         await self._call(self._controller.restore, container_id, endpoints, ports)
         servers = tuple(dns) or self._settings.names.servers
-        expected = Expected(servers, visible=sees_rules, restored=True)
+        expected = ResolverSettings(servers, visible=sees_rules, restored=True)
         self._resolvers.expect(container_id, expected)
         await self._resolvers.ensure(self._controller, container_id, endpoints)
         await self._relays.ensure(container_id, ports)
@@ -373,5 +377,5 @@ class NetworkService:
         await self._applier.watch_nodes()
 
     async def _doors(self, container_id: str) -> Doors:
-        target = partial(self._controller.relay_target, container_id)
-        return await self._call(self._controller.doors, container_id), target
+        target = partial(self._parts.publisher.choose_relay_target, container_id)
+        return await self._call(self._parts.publisher.doors, container_id), target

@@ -1,26 +1,25 @@
-"""How many clients all relays together may have: each costs the daemon descriptors.
-
-The daemon needs some itself, so relays get no more than half of what it may open.
-"""
+"""Budgets for the descriptors that clients and containers can make the daemon hold."""
 
 import resource
 from collections.abc import Callable
 
 
-def count_places() -> int:
-    """A TCP client takes two descriptors."""
+def count_slots(divisor: int) -> int:
+    """Return the limit of open files, divided by `divisor`."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return max(soft // 4, 1)
+    return max(soft // divisor, 1)
 
 
-class Places:
+class SocketSlots:
+    """A budget that many users share. None of them gets more than it leaves for the others."""
+
     def __init__(self, count: int) -> None:
         self._free = count
         self._waiting: list[Callable[[], None]] = []
 
-    def take(self) -> bool:
-        """False: none is left."""
-        if not self._free:
+    def take(self, held: int = 0) -> bool:
+        """Take a slot for a user that has `held` already; return False if it may have no more."""
+        if self._free <= held:
             return False
         self._free -= 1
         return True

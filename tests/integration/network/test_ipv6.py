@@ -2,12 +2,13 @@
 
 import asyncio
 import socket
+from ipaddress import IPv6Interface
 
 import pytest
 
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import replace
-from sampan.linux import namespaces
+from sampan.linux import namespaces, rtroutes
 from sampan.linux.netlink import Netlink
 from sampan.linux.nft import Nft
 from sampan.linux.sysctl import write_sysctl
@@ -72,7 +73,21 @@ async def test_clients_on_the_hosts_own_loopback_are_relayed(arena):
     await greets(arena, "::", six.host_port)
 
 
-async def greets(arena, address, port):
+async def test_clients_of_the_hosts_link_local_address_are_relayed(arena, outside):
+    with Netlink() as netlink:
+        index = netlink.get_link(outside.interface).index
+        netlink.execute(rtroutes.add_address(index, IPv6Interface("fe80::77/64")))
+    _, six = await arena.service.publish(A, await joined(arena, A, await dual(arena)), TCP)
+    await greets(arena, "::", six.host_port, f"fe80::77%{index}")
+
+
+async def test_a_subnet_that_the_host_has_is_warned_of(arena, outside):
+    assert await arena.service.list_warnings(await dual(arena)) == []
+    (warning,) = await arena.service.list_warnings(await dual(arena, "twice", "fd00:77::/48"))
+    assert f"fd00:77::/64 of the host's interface {outside.interface}" in warning
+
+
+async def greets(arena, address, port, host="::1"):
     """A relay needs the event loop, so the container's server runs in another thread."""
     server = arena.listen(arena.sandbox(A), 80, address)
 
@@ -82,7 +97,7 @@ async def greets(arena, address, port):
         accepted.close()
 
     greeting = asyncio.create_task(asyncio.to_thread(greet))
-    reader, writer = await asyncio.open_connection("::1", port)
+    reader, writer = await asyncio.open_connection(host, port)
     writer.write(b"world")
     writer.write_eof()
     async with asyncio.timeout(60):

@@ -9,6 +9,7 @@ import pytest
 from sampan.lib.dataclass import replace
 from sampan.network.model import EndpointRequest, NetworkSpec, Pool
 from sampan.network.names import dns, dns_server
+from sampan.network.slots import SocketSlots
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
@@ -177,6 +178,22 @@ async def test_next_server_is_asked_when_one_gives_up(arena, network, monkeypatc
             transport.close()
 
 
+async def test_a_container_whose_questions_pile_up_leaves_sockets_for_others(arena, network):
+    arena.service._resolvers._slots = SocketSlots(8)
+    DeadUpstream(arena, "127.0.53.53").use()
+    silent = arena.socket_in(None, socket.SOCK_DGRAM)
+    silent.bind(("127.0.53.53", 53))
+    for container_id in (A, B):
+        await member(arena, container_id, container_id[:3], network)
+    client = arena.socket_in(arena.sandbox(A), socket.SOCK_DGRAM)
+    for _ in range(20):
+        client.sendto(query("slow.example"), SERVER)
+    arena.socket_in(arena.sandbox(B), socket.SOCK_DGRAM).sendto(query("other.example"), SERVER)
+    asked = [await asyncio.to_thread(silent.recv, 99) for _ in range(5)]
+    assert query("other.example") in asked
+    assert parse(await asyncio.to_thread(client.recv, 99)) == (dns.SERVFAIL, set())
+
+
 async def test_host_is_found_at_the_address_that_it_has_in_the_network(arena):
     pools = (Pool("10.214.7.0/24"), Pool("fd00:214::/64"))
     network = await arena.service.create(NetworkSpec("six", enable_ipv6=True, pools=pools))
@@ -221,5 +238,6 @@ async def test_big_answers_come_by_tcp(arena, network):
         arena.service._names.add(twin)
     answer = await ask(arena, A, "many")
     assert struct.unpack_from(">H", answer, 2)[0] & 0x0200
+    assert len(parse(answer)[1]) == 30
     code, found = parse(await ask_tcp(arena, A, "many"))
     assert (code, len(found)) == (0, 59)

@@ -26,7 +26,7 @@ from sampan.network.model import (
     NetworkSpec,
     Pool,
 )
-from sampan.network.plan import plan_network
+from sampan.network.plan import check_spec, plan_network
 
 POOLS = (("10.80.0.0/16", 24),)
 
@@ -210,3 +210,9 @@ def test_settings_of_an_endpoint_are_checked(asked, said):
 def test_nobody_joins_a_template():
     with pytest.raises(Denied, match="configuration-only network"):
         check_request(replace(USER, config_only=True), EndpointRequest("i"))
+
+
+def test_a_name_has_255_characters_at_most():
+    check_spec(NetworkSpec("n" * 255))
+    with pytest.raises(InvalidArgument, match="more than 255 characters"):
+        check_spec(NetworkSpec("n" * 256))

@@ -23,7 +23,7 @@ from sampan.network.addresses import Addresses
 from sampan.network.bridge import device as bridge
 from sampan.network.bridge import parents
 from sampan.network.bridge.default_bridge import holds_range, settle
-from sampan.network.ipam import Net, choose_subnet
+from sampan.network.ipam import Net, choose_subnet, overlapping
 from sampan.network.model import (
     BRIDGE,
     HOST,
@@ -207,6 +207,20 @@ class Provisioner:
             raise
         log.info(fields("network.created", network=network.name, id=network.id))
         return network
+
+    def list_warnings(self, network: Network) -> list[str]:
+        """Return a warning for each subnet of a bridge that another interface of the host has."""
+        if network.driver != BRIDGE:
+            return []
+        return [
+            f"subnet {pool.subnet} overlaps with {entry.network} of the host's interface "
+            f"{link.name}: addresses in it may become unreachable"
+            for index, entry in self._netlink.addresses()
+            if index != self._indexes.get(network.id) and not entry.is_link_local
+            for pool in network.live_pools
+            if overlapping(ip_network(pool.subnet), [entry.network])
+            and (link := self._netlink.find_link_at(index))
+        ]
 
     def _sharing(self, network: Network) -> list[Network]:
         """Other networks with the same parent."""

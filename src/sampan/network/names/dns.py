@@ -3,8 +3,7 @@
 Only the question of a packet is looked at. A query that isn't about our names is not understood
 any further: it goes to the host's servers as it came (`dns_server`).
 
-Wire format: RFC 1035; AAAA: RFC 3596. Names of containers never expire by themselves: a short
-TTL would do, Docker says 600 seconds.
+Wire format: RFC 1035; AAAA: RFC 3596; EDNS: RFC 6891. The TTL is Docker's, 600 seconds.
 """
 
 import random
@@ -15,11 +14,14 @@ from ipaddress import ip_address
 from sampan.lib.dataclass import dataclass
 from sampan.network.names.table import NameTable, View
 
-A, PTR, AAAA, ANY = 1, 12, 28, 255
+A, PTR, AAAA, OPT, ANY = 1, 12, 28, 41, 255
 NOERROR, SERVFAIL, NXDOMAIN, REFUSED = 0, 2, 3, 5
 _CLASS_IN = 1
 _TTL_S = 600
 _UDP_LIMIT_BYTES = 512
+_EDNS_LIMIT_BYTES = 4096
+_OPT = struct.Struct(">BHHIH")  # empty name, type, size that the sender takes, flags, length
+_RECORD = struct.Struct(">HHHIH")  # pointer to the name, type, class, TTL, length
 _HEADER = struct.Struct(">HHHHHH")
 _RESPONSE, _OPCODE, _TRUNCATED = 0x8000, 0x7800, 0x0200
 _RECURSION_DESIRED, _RECURSION_AVAILABLE = 0x0100, 0x0080
@@ -31,13 +33,14 @@ class Question:
     name: str  # without the final dot
     kind: int
     end: int  # where the question ends in the packet
+    edns_bytes: int = 0  # the largest UDP answer that the client offers to take; 0 without EDNS
 
 
 def parse_question(packet: bytes) -> Question | None:
     """The question of a plain query; None for anything else (which isn't answered at all)."""
     if len(packet) < _HEADER.size:
         return None
-    _, flags, questions, _, _, _ = _HEADER.unpack_from(packet)
+    _, flags, questions, _, _, additional = _HEADER.unpack_from(packet)
     if flags & (_RESPONSE | _OPCODE) or questions != 1:
         return None
     labels = []
@@ -54,7 +57,12 @@ def parse_question(packet: bytes) -> Question | None:
     if offset + 4 > len(packet):
         return None
     kind, class_ = struct.unpack_from(">HH", packet, offset)
-    return Question(".".join(labels), kind, offset + 4) if class_ == _CLASS_IN else None
+    end, edns_bytes = offset + 4, 0
+    if additional and end + _OPT.size <= len(packet):
+        name, record, size, _, _ = _OPT.unpack_from(packet, end)
+        if (name, record) == (0, OPT):
+            edns_bytes = min(max(size, _UDP_LIMIT_BYTES), _EDNS_LIMIT_BYTES)
+    return Question(".".join(labels), kind, end, edns_bytes) if class_ == _CLASS_IN else None
 
 
 def reply(
@@ -63,21 +71,32 @@ def reply(
     """An answer to `packet`: (type, data) records about the name that was asked for."""
     number, flags, *_ = _HEADER.unpack_from(packet)
     flags = _RESPONSE | flags & _RECURSION_DESIRED | _RECURSION_AVAILABLE | code
-    head = _HEADER.pack(number, flags, 1, len(records), 0, 0)
+    head = _HEADER.pack(number, flags, 1, len(records), 0, bool(question.edns_bytes))
     parts = [head, packet[_HEADER.size : question.end]]
     for kind, data in records:
-        fixed = struct.pack(">HHHIH", _POINTER_TO_QUESTION, kind, _CLASS_IN, _TTL_S, len(data))
+        fixed = _RECORD.pack(_POINTER_TO_QUESTION, kind, _CLASS_IN, _TTL_S, len(data))
         parts += (fixed, data)
-    return b"".join(parts)
+    return b"".join(parts) + _pack_edns(question)
+
+
+def _pack_edns(question: Question) -> bytes:
+    return _OPT.pack(0, OPT, _EDNS_LIMIT_BYTES, 0, 0) if question.edns_bytes else b""
 
 
 def truncate(answer: bytes, question: Question) -> bytes:
-    """For UDP: an answer that doesn't fit says so and is asked for again by TCP."""
-    if len(answer) <= _UDP_LIMIT_BYTES:
+    """Cut one of our answers to the records that fit into the client's datagram, and flag it.
+
+    Some resolvers (musl before 1.2.4) never ask again by TCP, and use the records that came.
+    """
+    limit = question.edns_bytes or _UDP_LIMIT_BYTES
+    if len(answer) <= limit:
         return answer
+    edns, end, count = _pack_edns(question), question.end, 0
+    while (more := _RECORD.size + _RECORD.unpack_from(answer, end)[-1]) + end + len(edns) <= limit:
+        end, count = end + more, count + 1
     number, flags, *_ = _HEADER.unpack_from(answer)
-    head = _HEADER.pack(number, flags | _TRUNCATED, 1, 0, 0, 0)
-    return head + answer[_HEADER.size : question.end]
+    head = _HEADER.pack(number, flags | _TRUNCATED, 1, count, 0, bool(edns))
+    return head + answer[_HEADER.size : end] + edns
 
 
 def failure(packet: bytes, question: Question) -> bytes:

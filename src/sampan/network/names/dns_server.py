@@ -24,23 +24,24 @@ from ipaddress import ip_address
 from sampan.lib.log import fields
 from sampan.network.names import dns
 from sampan.network.names.table import NameTable, View
+from sampan.network.slots import SocketSlots
 
 log = logging.getLogger(__name__)
 
 PORT = 53
 TRY_S = 2.0  # per server
-IDLE_S = 10.0  # a TCP client that says nothing
+IDLE_S = 10.0  # a TCP client that says or reads nothing
 MOST_CLIENTS = 64  # of TCP at once: each costs the daemon a descriptor
 MOST_RELAYS = 1024  # waiting for servers outside at once; more are refused
 _BATCH = 64  # packets answered before others get their turn
 _PACKET_BYTES = 65535
 
-OpenSocket = Callable[[socket.AddressFamily, socket.SocketKind], Awaitable[socket.socket]]
+OpenSocket = Callable[[socket.AddressFamily, socket.SocketKind], socket.socket]
 
 
-async def open_here(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
-    """A socket in the daemon's own namespace."""
-    return socket.socket(family, kind | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)
+def open_here(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
+    """Return a non-blocking socket in the daemon's own namespace."""
+    return socket.socket(family, kind | socket.SOCK_NONBLOCK)
 
 
 class SandboxResolver:
@@ -55,7 +56,9 @@ class SandboxResolver:
         view: Callable[[], View],
         servers: Callable[[], Sequence[str]],
         open_socket: OpenSocket,
+        slots: SocketSlots,
     ) -> None:
+        self._slots = slots
         self._udp = udp
         self._tcp = tcp
         self._names = names
@@ -81,9 +84,13 @@ class SandboxResolver:
         self._tcp.close()
 
     def _spawn(self, work: Coroutine[object, object, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work)
+        self._track(asyncio.get_running_loop().create_task(work))
+
+    def _track(self, task: "asyncio.Task[None]") -> None:
+        """Keep a task for which a slot was taken; its end gives the slot back."""
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(lambda _: self._slots.give())
 
     # --- UDP ----------------------------------------------------------------------------
 
@@ -99,7 +106,7 @@ class SandboxResolver:
             found = dns.answer(packet, question, self._names, self._view())
             if found is not None:
                 self._send(dns.truncate(found, question), client)
-            elif len(self._tasks) < MOST_RELAYS:
+            elif len(self._tasks) < MOST_RELAYS and self._slots.take(len(self._tasks)):
                 self._spawn(self._relay_udp(packet, question, client))
             else:
                 self._send(dns.failure(packet, question), client)
@@ -118,11 +125,11 @@ class SandboxResolver:
 
     async def _serve_tcp(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
-        if self._clients >= MOST_CLIENTS:
+        assert task is not None
+        if self._clients >= MOST_CLIENTS or not self._slots.take(len(self._tasks)):
             writer.close()
             return
-        if task:
-            self._tasks.add(task)
+        self._track(task)
         self._clients += 1
         try:
             while True:
@@ -132,14 +139,13 @@ class SandboxResolver:
                 if found is None:
                     return
                 writer.write(struct.pack(">H", len(found)) + found)
-                await writer.drain()
+                async with asyncio.timeout(IDLE_S):
+                    await writer.drain()
         except (OSError, EOFError, TimeoutError):  # the client's end of the conversation
             return
         finally:
             writer.close()
             self._clients -= 1
-            if task:
-                self._tasks.discard(task)
 
     async def _answer_tcp(self, packet: bytes) -> bytes | None:
         question = dns.parse_question(packet)
@@ -163,7 +169,7 @@ class SandboxResolver:
         for server in self._servers():
             try:
                 family = socket.AF_INET6 if ip_address(server).version == 6 else socket.AF_INET
-                channel = await self._open_socket(family, kind)
+                channel = self._open_socket(family, kind)
                 try:
                     async with asyncio.timeout(TRY_S):
                         found = await exchange(channel, (server, PORT), packet)

@@ -11,18 +11,20 @@ from functools import partial
 from typing import Any
 
 from sampan.lib.dataclass import dataclass, replace
+from sampan.network.bridge.sandbox import open_socket
 from sampan.network.controller import Controller
 from sampan.network.model import Endpoint
 from sampan.network.names.dns_server import SandboxResolver, open_here
 from sampan.network.names.host_resolver import UpstreamServers
 from sampan.network.names.table import NameTable, View
+from sampan.network.slots import SocketSlots, count_slots
 
 Call = Callable[..., Awaitable[Any]]  # runs a function on the networking thread
 Sockets = tuple[socket.socket, socket.socket]  # UDP, TCP
 
 
 @dataclass(frozen=True, slots=True)
-class Expected:
+class ResolverSettings:
     """What a container's resolver is to be like: `servers` are its own, if it has any."""
 
     servers: Sequence[str] = ()
@@ -34,19 +36,20 @@ class Resolvers:
     def __init__(self, names: NameTable, call: Call) -> None:
         self._names = names
         self._call = call
+        self._slots = SocketSlots(count_slots(8))
         self._upstream = UpstreamServers()
-        self._expected: dict[str, Expected] = {}
+        self._expected: dict[str, ResolverSettings] = {}
         self._resolvers: dict[str, SandboxResolver] = {}
 
-    def expect(self, container_id: str, expected: Expected) -> None:
+    def expect(self, container_id: str, expected: ResolverSettings) -> None:
         """Before the resolver starts."""
         self._expected[container_id] = expected
 
-    def find_lacking(self, container_id: str) -> Expected | None:
+    def find_lacking(self, container_id: str) -> ResolverSettings | None:
         """What a resolver is to be like that isn't there yet."""
         if container_id in self._resolvers:
             return None
-        return self._expected.get(container_id, Expected())
+        return self._expected.get(container_id, ResolverSettings())
 
     async def ensure(
         self, controller: Controller, container_id: str, endpoints: Sequence[Endpoint]
@@ -64,7 +67,7 @@ class Resolvers:
     async def begin(self, controller: Controller, container_id: str, sockets: Sockets) -> None:
         """With the sockets that the controller has opened for it."""
         udp, tcp = sockets
-        expected = self._expected.get(container_id, Expected())
+        expected = self._expected.get(container_id, ResolverSettings())
         explicit = expected.servers
 
         def view() -> View:
@@ -72,7 +75,7 @@ class Resolvers:
             seen = controller.view(container_id)
             return replace(seen, forwards=True) if explicit else seen
 
-        opener = partial(self._open_inside, controller, container_id)
+        opener = partial(open_socket, controller.sandbox_path(container_id))  # takes microseconds
         resolver = SandboxResolver(
             udp=udp,
             tcp=tcp,
@@ -80,6 +83,7 @@ class Resolvers:
             view=view,
             servers=(lambda: explicit) if explicit else self._upstream.get,
             open_socket=opener if explicit else open_here,
+            slots=self._slots,
         )
         try:
             await resolver.start()
@@ -87,17 +91,6 @@ class Resolvers:
             await resolver.aclose()
             raise
         self._resolvers[container_id] = resolver
-
-    async def _open_inside(
-        self,
-        controller: Controller,
-        container_id: str,
-        family: socket.AddressFamily,
-        kind: socket.SocketKind,
-    ) -> socket.socket:
-        opened = await self._call(controller.open_socket, container_id, family, kind)
-        assert isinstance(opened, socket.socket)
-        return opened
 
     async def stop(self, container_id: str) -> None:
         resolver = self._resolvers.pop(container_id, None)

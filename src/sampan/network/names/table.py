@@ -23,7 +23,7 @@ class View:
     """What one sandbox sees: its networks (id -> name) in order, and names of its own (links)."""
 
     networks: Mapping[str, str] = field(default_factory=dict)
-    links: Mapping[str, str] = field(default_factory=dict)  # alias -> name
+    links: Mapping[tuple[str, str], str] = field(default_factory=dict)  # (network, alias) -> name
     forwards: bool = True  # connected to something that leads outside
     hosts: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # name -> addresses
 
@@ -88,9 +88,9 @@ class NameTable:
 
     def resolve(self, view: View, name: str) -> tuple[Endpoint, ...]:
         """Endpoints called `name` (or `name.network`) as seen from a sandbox; () if none is."""
-        wanted = name.rstrip(".").lower()
-        wanted = view.links.get(wanted, wanted)
+        asked = name.rstrip(".").lower()
         for network, network_name in view.networks.items():
+            wanted = view.links.get((network, asked), asked)
             found = self._find(network, wanted)
             if found is None:
                 found = self._find(network, wanted.removesuffix(f".{network_name.lower()}"))

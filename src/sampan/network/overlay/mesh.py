@@ -41,6 +41,7 @@ from sampan.network.model import (
 from sampan.network.overlay.model import INGRESS_SANDBOX, MeshPort, OverlayState
 from sampan.network.overlay.rules import Surroundings, mesh_text
 from sampan.network.overlay.vips import first_turn
+from sampan.network.ports.publisher import Publisher
 
 log = logging.getLogger(__name__)
 
@@ -49,7 +50,10 @@ _ANY, _ANY6 = "0.0.0.0", "::"
 
 
 class Mesh:
-    def __init__(self, *, settings: NetworkSettings, controller: Controller) -> None:
+    def __init__(
+        self, *, settings: NetworkSettings, controller: Controller, publisher: Publisher
+    ) -> None:
+        self._publisher = publisher
         self._path: Path = settings.netns_root / INGRESS_SANDBOX
         self._controller = controller
         self._rules = settings.rules
@@ -184,7 +188,7 @@ class Mesh:
         wanted = {(port.proto, port.published): port.proxy_protocol > 0 for port in ports}
         gone = {key for key, relayed in self._published.items() if wanted.get(key) != relayed}
         if gone:
-            self._controller.unpublish_ports(INGRESS_SANDBOX, gone)
+            self._publisher.withdraw_ports(INGRESS_SANDBOX, gone)
             self._published = {
                 key: is_so for key, is_so in self._published.items() if key not in gone
             }

@@ -5,8 +5,12 @@ its rule is gone; what is published keeps its reservation even while it leads no
 was disconnected).
 
 A port published on all of the host's IPv4 addresses is published on all of the IPv6 ones too, if
-the host has any. What rules can't translate (clients on the host's own ::1, an IPv6 address of the
-host for a container without one) `relay` carries: `doors` are its sockets.
+the host has any. Relays (relay.py) carry what rules can't translate: clients on the host's own ::1,
+link-local addresses, and IPv6 clients of a container without IPv6.
+
+    NetworkService.publish -> Controller.publish   chooses the container's and the host's address
+                           -> Publisher.publish    reserves the host's ports
+                           -> Firewall.add_ports   writes the rules
 """
 
 import logging
@@ -78,6 +82,14 @@ class Publisher:
         """May be called from any thread."""
         found = self._publications.get(container_id)
         return found.target if found else Target()
+
+    def choose_relay_target(self, container_id: str, family: socket.AddressFamily) -> str:
+        """Return the container's address for a relay, by preference of the client's IP version.
+
+        May be called from any thread.
+        """
+        target = self.target(container_id)
+        return target.ipv4 if family == socket.AF_INET else target.ipv6 or target.ipv4
 
     def has_ports(self, container_id: str) -> bool:
         return container_id in self._publications

@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 from sampan.lib.log import fields
 from sampan.network.ports.proxy_protocol import render_header
-from sampan.network.ports.relay_places import Places
+from sampan.network.slots import SocketSlots
 
 log = logging.getLogger(__name__)
 
@@ -34,7 +34,7 @@ class Relay:
         door: socket.socket,
         port: int,
         target: Callable[[], str],
-        places: Places,
+        slots: SocketSlots,
         *,
         tells: int = 0,
     ) -> None:
@@ -42,7 +42,7 @@ class Relay:
         self._door = door
         self._port = port
         self._target = target
-        self._places = places
+        self._slots = slots
         self._loop = asyncio.get_running_loop()
         self._clients: set[asyncio.Task[None]] = set()
 
@@ -57,14 +57,14 @@ class Relay:
         await asyncio.gather(*self._clients, return_exceptions=True)
 
     def _let_in(self) -> None:
-        if not self._places.take():
+        if not self._slots.take(len(self._clients)):
             self._loop.remove_reader(self._door)  # clients wait in the kernel's queue
-            self._places.call_when_free(self._reopen)
+            self._slots.call_when_free(self._reopen)
             return
         try:
             client, _ = self._door.accept()
         except OSError as error:
-            self._places.give()
+            self._slots.give()
             if error.errno in {errno.EMFILE, errno.ENFILE}:  # the client is still waiting
                 self._loop.remove_reader(self._door)
                 self._loop.call_later(RETRY_S, self._reopen)
@@ -72,7 +72,11 @@ class Relay:
         client.setblocking(False)
         task = self._loop.create_task(self._serve(client))
         self._clients.add(task)
-        task.add_done_callback(self._clients.discard)
+        task.add_done_callback(self._release)
+
+    def _release(self, task: "asyncio.Task[None]") -> None:
+        self._clients.discard(task)
+        self._slots.give()
 
     def _reopen(self) -> None:
         if self._door.fileno() >= 0:
@@ -95,7 +99,6 @@ class Relay:
             for end in (near, far):
                 end.abort()
             client.close()
-            self._places.give()
 
     async def _connect(self, far: "End") -> None:
         """Connect to the container, and wait if it doesn't listen yet: its client is connected."""

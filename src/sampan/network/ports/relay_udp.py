@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from sampan.lib.dataclass import dataclass
-from sampan.network.ports.relay_places import Places
+from sampan.network.slots import SocketSlots
 
 IDLE_S = 90.0
 _PACKET_BYTES = 1 << 16
@@ -34,12 +34,12 @@ class UdpRelay:
     """Takes over the bound socket `door`; `target` says where to, "" for nowhere."""
 
     def __init__(
-        self, door: socket.socket, port: int, target: Callable[[], str], places: Places
+        self, door: socket.socket, port: int, target: Callable[[], str], slots: SocketSlots
     ) -> None:
         self._door = door
         self._port = port
         self._target = target
-        self._places = places
+        self._slots = slots
         self._six = door.family == socket.AF_INET6
         self._loop = asyncio.get_running_loop()
         self._flows: dict[tuple[Client, bytes], Flow] = {}
@@ -81,13 +81,13 @@ class UdpRelay:
             return found
         if found:  # the container has another address now
             self._drop(key)
-        if not address or not self._places.take():
+        if not address or not self._slots.take(len(self._flows)):
             return None
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         try:
             made = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         except OSError:
-            self._places.give()
+            self._slots.give()
             return None
         flow = self._flows[key] = Flow(made, address, time.monotonic())
         with suppress(OSError):
@@ -123,4 +123,4 @@ class UdpRelay:
         flow = self._flows.pop(key)
         self._loop.remove_reader(flow.socket)
         flow.socket.close()
-        self._places.give()
+        self._slots.give()

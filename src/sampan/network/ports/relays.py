@@ -6,8 +6,8 @@ from functools import partial
 
 from sampan.network.model import PublishedPort
 from sampan.network.ports.relay import Relay
-from sampan.network.ports.relay_places import Places, count_places
 from sampan.network.ports.relay_udp import UdpRelay
+from sampan.network.slots import SocketSlots, count_slots
 
 # The sockets that hold the ports, with their numbers; and who says where to at the moment.
 Door = tuple[int, tuple[str, int], int]  # kind of socket, address, what clients' programs are told
@@ -21,7 +21,7 @@ class Relays:
     def __init__(self, doors: Callable[[str], Awaitable[Doors]], *, everywhere: bool) -> None:
         self._doors = doors
         self._everywhere = everywhere
-        self._places = Places(count_places())
+        self._slots = SocketSlots(count_slots(4))  # a TCP client takes two descriptors
         self._relays: dict[str, list[Relay | UdpRelay]] = {}
         self._followed: dict[str, dict[Door, Relay | UdpRelay]] = {}
 
@@ -34,7 +34,7 @@ class Relays:
         relays = self._relays[container_id] = []
         for door, port in doors:
             kind = Relay if door.type == socket.SOCK_STREAM else UdpRelay
-            relays.append(kind(door, port, partial(target, door.family), self._places))
+            relays.append(kind(door, port, partial(target, door.family), self._slots))
             relays[-1].start()
 
     async def follow(self, container_id: str, told: Mapping[int, int]) -> None:
@@ -51,9 +51,9 @@ class Relays:
                 continue
             where = partial(target, door.family)
             if door.type == socket.SOCK_STREAM:
-                found[key] = Relay(door, port, where, self._places, tells=tells)
+                found[key] = Relay(door, port, where, self._slots, tells=tells)
             else:
-                found[key] = UdpRelay(door, port, where, self._places)
+                found[key] = UdpRelay(door, port, where, self._slots)
             found[key].start()
         self._followed[container_id] = found
         for relay in known.values():

@@ -13,7 +13,8 @@
     forward                       from internal bridges, between others, unpublished ports: drop
 
 The kernel has no counterpart of route_localnet for IPv6: answers that are translated back to ::1
-are dropped. So ::1 is left alone here, and `relay` serves clients of the host's own loopback.
+are dropped. So ::1 is left alone here, and so are link-local addresses, which no router forwards:
+`relay` serves their clients.
 
 Sets of one plain type say `typeof`: what nftables 1.1 notes down of a `type` makes 1.0 crash when
 it lists tables, and an engine in a container may share the namespace with the host's.
@@ -41,7 +42,7 @@ table {ip} {table} {{
     type filter hook prerouting priority raw; policy accept;
     iifname @bridges {ip} daddr {loopback} drop
   }}
-  chain publish {{
+  chain publish {{{untranslated}
     dnat {ip} to {ip} daddr . meta l4proto . th dport map @addrports
     dnat {ip} to meta l4proto . th dport map @ports
   }}
@@ -51,7 +52,7 @@ table {ip} {table} {{
   }}
   chain output {{
     type nat hook output priority -100; policy accept;
-    {untranslated}fib daddr type local jump publish
+    fib daddr type local jump publish
   }}
   chain postrouting {{
     type nat hook postrouting priority srcnat; policy accept;
@@ -87,8 +88,11 @@ class Family:
     untranslated: str = ""
 
 
+_RELAYED = "".join(
+    f"\n    ip6 {match} return" for match in ("daddr ::1", "daddr fe80::/10", "saddr fe80::/10")
+)
 IPV4 = Family("ip", "ipv4_addr", "0.0.0.0", "127.0.0.0/8", 4)
-IPV6 = Family("ip6", "ipv6_addr", "::", "::1", 6, untranslated="ip6 daddr != ::1 ")
+IPV6 = Family("ip6", "ipv6_addr", "::", "::1", 6, untranslated=_RELAYED)
 ANY_ADDRESSES = frozenset({IPV4.any, IPV6.any})
 
 

@@ -1,5 +1,7 @@
 import struct
 
+import pytest
+
 from sampan.network.model import Endpoint
 from sampan.network.names import dns
 from sampan.network.names.table import NameTable, View
@@ -78,13 +80,21 @@ def test_reverse_name_is_found_for_both_notations():
     assert dns._reversed_address("1" + ".0" * 30 + ".f.ip6.arpa") == "f000::1"
 
 
-def test_long_answers_are_cut_for_udp():
-    packet = query("web")
+@pytest.mark.parametrize(
+    ("offered", "kind", "count"),
+    [(0, dns.A, 30), (0, dns.AAAA, 17), (100, dns.A, 30), (1232, dns.A, 75), (4096, dns.A, 100)],
+)
+def test_a_datagram_has_as_many_addresses_as_fit(offered, kind, count):
+    packet = query("web", kind)
+    if offered:
+        packet = packet[:11] + b"\1" + packet[12:] + struct.pack(">BHHIH", 0, 41, offered, 0, 0)
     question = dns.parse_question(packet)
-    records = [(dns.A, bytes(4))] * 60
+    records = [(kind, bytes(4 if kind == dns.A else 16))] * 100
     cut = dns.truncate(dns.reply(packet, question, code=0, records=records), question)
-    assert len(cut) == len(packet)
-    assert struct.unpack_from(">HHH", cut, 2) == (0x8180 | 0x0200, 1, 0)
+    flags = 0x8180 | (0x0200 if count < 100 else 0)
+    assert struct.unpack_from(">HHHHH", cut, 2) == (flags, 1, count, 0, bool(offered))
+    rest = cut[question.end + count * (12 + len(records[0][1])) :]
+    assert rest == (b"\0\0\x29\x10" + bytes(7) if offered else b"")
 
 
 def test_names_are_seen_by_network_and_alias_shared():
@@ -94,7 +104,10 @@ def test_names_are_seen_by_network_and_alias_shared():
     assert {end.id for end in names.resolve(VIEW, "www.")} == {"e1", "e2"}
     assert [end.id for end in names.resolve(VIEW, "db.net")] == ["e2"]
     assert names.resolve(VIEW, "far") == ()
-    assert [end.id for end in names.resolve(View({"n1": "net"}, {"x": "db"}), "X")] == ["e2"]
+    assert [end.id for end in names.resolve(View({"n1": "net"}, {("n1", "x"): "db"}), "X")] == [
+        "e2"
+    ]
+    assert names.resolve(View({"n1": "net", "n2": "other"}, {("n1", "x"): "far"}), "x") == ()
     names.remove(Endpoint("e2", "n1", "net"))
     assert names.resolve(VIEW, "db") == ()
     assert names.reverse(VIEW, "10.0.0.3") == ""

@@ -8,8 +8,8 @@ import pytest
 
 from sampan.network.ports import relay_udp
 from sampan.network.ports.relay import Relay
-from sampan.network.ports.relay_places import Places
 from sampan.network.ports.relay_udp import UdpRelay
+from sampan.network.slots import SocketSlots
 
 pytestmark = pytest.mark.anyio
 
@@ -26,12 +26,12 @@ def door(kind):
 
 
 @asynccontextmanager
-async def relayed(serve, *, places=8, target="127.0.0.1"):
+async def relayed(serve, *, slots=8, target="127.0.0.1"):
     """The port at ::1 that leads to `serve`."""
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
     port = server.sockets[0].getsockname()[1]
     entry = door(socket.SOCK_STREAM)
-    relay = Relay(entry, port, lambda: target, Places(places))
+    relay = Relay(entry, port, lambda: target, SocketSlots(slots))
     relay.start()
     try:
         async with asyncio.timeout(60):
@@ -65,7 +65,7 @@ async def test_each_side_may_end_before_the_other():
 
 
 async def test_clients_above_the_limit_wait_for_a_place():
-    async with relayed(echo, places=1) as port:
+    async with relayed(echo, slots=1) as port:
         first = await asyncio.open_connection("::1", port)
         assert await first[0].read(6) == b"hello "
         second = asyncio.create_task(ask(port, b"second"))
@@ -75,12 +75,17 @@ async def test_clients_above_the_limit_wait_for_a_place():
         assert await second == b"hello second"
 
 
+def test_one_user_leaves_slots_for_the_others():
+    slots = SocketSlots(8)
+    assert [sum(slots.take(held) for held in range(8)) for _ in range(3)] == [4, 2, 1]
+
+
 async def test_client_waits_until_the_container_listens():
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         port = free.getsockname()[1]
     entry = door(socket.SOCK_STREAM)
-    relay = Relay(entry, port, lambda: "127.0.0.1", Places(8))
+    relay = Relay(entry, port, lambda: "127.0.0.1", SocketSlots(8))
     relay.start()
     async with asyncio.timeout(60):
         reader, writer = await asyncio.open_connection("::1", entry.getsockname()[1])
@@ -135,8 +140,8 @@ async def test_packets_find_their_way_back_and_idle_clients_make_room(monkeypatc
     monkeypatch.setattr(relay_udp, "IDLE_S", 0.2)
     loop = asyncio.get_running_loop()
     server, _ = await loop.create_datagram_endpoint(Shout, ("127.0.0.1", 0))
-    entry, places = door(socket.SOCK_DGRAM), Places(1)
-    relay = UdpRelay(entry, server.get_extra_info("sockname")[1], lambda: "127.0.0.1", places)
+    entry, slots = door(socket.SOCK_DGRAM), SocketSlots(1)
+    relay = UdpRelay(entry, server.get_extra_info("sockname")[1], lambda: "127.0.0.1", slots)
     relay.start()
     try:
         async with asyncio.timeout(60):
@@ -145,4 +150,4 @@ async def test_packets_find_their_way_back_and_idle_clients_make_room(monkeypatc
     finally:
         await relay.aclose()
         server.close()
-    assert places.take()
+    assert slots.take()
