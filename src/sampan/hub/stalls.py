@@ -70,7 +70,7 @@ class StallWatch:
                 moved = sum(_TCP_INFO.unpack(counts))
                 known, since_s = before.get(connection, (moved, now))
                 self._moved[connection] = (moved, since_s if moved == known else now)
-                if moved == known and now - since_s >= LIMIT_S:
+                if moved == known and now - since_s > LIMIT_S:
                     path, address = request.path if request is not None else "", peer.getpeername()
                     log.warning(fields("stalled client disconnected", remote=address[0], path=path))
                     peer.shutdown(socket.SHUT_RDWR)  # unlike abort(), this also ends a sendfile
