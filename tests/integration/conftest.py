@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from integration.harness import PATIENCE, Engine
+from integration.harness import PATIENCE, Engine, running_engine
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -17,27 +17,21 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         item.add_marker(pytest.mark.timeout(limit_s * PATIENCE), append=False)
 
 
-def _engine_for_a_while() -> Iterator[Engine]:
-    engine = Engine()
-    engine.start()
-    engine.import_busybox()
-    yield engine
-    engine.destroy()
-    engine.check_nothing_is_left()
-
-
 @pytest.fixture(scope="session")
 def engine() -> Iterator[Engine]:
-    yield from _engine_for_a_while()
+    with running_engine() as running:
+        yield running
 
 
 @pytest.fixture(scope="module")
 def file_engine() -> Iterator[Engine]:
     """One for the tests of a file, which may kill it but leave it running."""
-    yield from _engine_for_a_while()
+    with running_engine() as running:
+        yield running
 
 
 @pytest.fixture
 def own_engine() -> Iterator[Engine]:
     """A daemon of this test's own, for tests that kill or restart it."""
-    yield from _engine_for_a_while()
+    with running_engine() as running:
+        yield running

@@ -17,8 +17,8 @@ import sys
 import tarfile
 import tempfile
 import time
-from collections.abc import Sequence
-from contextlib import closing, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 from integration.leftovers import bridges_of, remains, tag_of
@@ -246,3 +246,19 @@ class Engine:
 
     def import_busybox(self) -> None:
         self.docker("import", "--change", 'CMD ["sh"]', "-", BUSYBOX, stdin=busybox_rootfs())
+
+
+@contextmanager
+def running_engine(
+    *options: str, busybox: bool = True, folder: Path | None = None
+) -> Iterator[Engine]:
+    """Start an engine with busybox; at the end destroy it and check that nothing of it is left."""
+    engine = Engine(*options, folder=folder)
+    engine.start()
+    try:
+        if busybox:
+            engine.import_busybox()
+        yield engine
+    finally:
+        engine.destroy()
+    engine.check_nothing_is_left()

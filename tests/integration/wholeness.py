@@ -131,7 +131,7 @@ def _containers(engine: Engine, containers: set[str], running: set[str]) -> Iter
         if state.name not in running:
             yield f"runtime state of nobody {state}"
     for group in CGROUPS.glob(f"*/sampan-{engine.tag}/*"):
-        if group.is_dir() and group.name not in running:
+        if group.is_dir() and group.name not in {*running, "monitors"}:
             yield f"cgroup of nobody {group}"
     yield from _ends_of_nobody(engine, running)
 

@@ -67,21 +67,15 @@ def installed(tmp_path_factory) -> Installed:
 def engine(installed) -> Iterator[harness.Engine]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(harness, "SAMPAN", installed.program)
-        engine = harness.Engine()
-        engine.start()
-        engine.import_busybox()
-        yield engine
-        engine.destroy()
-        engine.check_nothing_is_left()
+        with harness.running_engine() as engine:
+            yield engine
 
 
 @pytest.fixture
 def hub(installed, tmp_path, monkeypatch) -> Iterator[hubs.Hub]:
     monkeypatch.setattr(hubs, "SAMPAN", installed.program)
-    hub = hubs.Hub(tmp_path, "--log-level", "info")
-    hub.start()
-    yield hub
-    hub.stop()
+    with hubs.running_hub(tmp_path, "--log-level", "info") as hub:
+        yield hub
 
 
 def test_the_wheel_has_every_file_of_the_package(installed):

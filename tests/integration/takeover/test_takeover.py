@@ -8,7 +8,7 @@ import json
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine
+from integration.harness import BUSYBOX, running_engine
 from sampan.client.api import Client
 from sampan.client.transport import Endpoint
 from sampan.takeover.inventory import read_inventory
@@ -33,14 +33,8 @@ class Silence:
 @pytest.fixture
 def pair():
     """The old engine and the new one."""
-    engines = Engine(), Engine()
-    for each in engines:
-        each.start()
-    yield engines
-    for each in engines:
-        each.destroy()
-    for each in engines:
-        each.check_nothing_is_left()
+    with running_engine() as old, running_engine(busybox=False) as new:
+        yield old, new
 
 
 def client_of(engine):
@@ -59,7 +53,6 @@ def facts(engine, name):
 
 
 def fill(old):
-    old.import_busybox()
     old.docker("network", "create", "--subnet", "10.213.7.0/24", "--label", "a=b", "apps")
     old.docker("volume", "create", "--label", "c=d", "data")
     old.docker("volume", "create", "mine")
