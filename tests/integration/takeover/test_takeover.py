@@ -150,6 +150,6 @@ def test_what_does_not_start_here_runs_there_again(pair):
     old.start()
     back.hand_over()
     assert back.arrive() == 0
-    assert old.docker("ps", "--format", "{{.IdTranslation}}").stdout == "db\n"
+    assert old.docker("ps", "--format", "{{.Names}}").stdout == "db\n"
     new.start()
-    assert new.docker("ps", "--format", "{{.IdTranslation}}").stdout == "own\n"
+    assert new.docker("ps", "--format", "{{.Names}}").stdout == "own\n"
