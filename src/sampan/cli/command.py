@@ -29,19 +29,6 @@ class Command:
     its words unread.
     """
 
-    __slots__ = (
-        "aliases",
-        "description",
-        "failure_status",
-        "flags",
-        "interspersed",
-        "least",
-        "most",
-        "raw",
-        "run",
-        "usage",
-    )
-
     def __init__(
         self,
         run: Callable[[Context, Flags, list[str]], int],

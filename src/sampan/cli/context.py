@@ -91,6 +91,12 @@ class Context:
             )
         return self._config
 
+    def confirm(self, warning: str) -> bool:
+        """Print the warning, ask the user, and return whether the answer is y or Y."""
+        self.out(f"{warning}\nAre you sure you want to continue? [y/N] ")
+        sys.stdout.flush()
+        return sys.stdin.readline().strip().lower() == "y"
+
     @staticmethod
     def out(text: str) -> None:
         sys.stdout.write(text)

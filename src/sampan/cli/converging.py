@@ -16,7 +16,7 @@ import sys
 import time
 
 from sampan.cli.command import PROGRAM, Exit
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -170,7 +170,7 @@ class _Watch:
                 self._display.row("rollback", self._epilogue)
             return True
         filters = {"service": [self._id], "_up-to-date": ["true"]}
-        tasks = self._client.get("/tasks", [("filters", filters_text(filters))])
+        tasks = self._client.get("/tasks", encode_filters(filters))
         known = self._client.get("/nodes")
         nodes = {node["ID"] for node in known if node["Status"].get("State") != "down"}
         mode = service["Spec"]["Mode"]

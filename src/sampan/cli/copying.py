@@ -34,17 +34,14 @@ def split_spec(text: str) -> tuple[str, str]:
 class Source:
     """What is copied: its path as written, and whether it is a directory."""
 
-    __slots__ = ("is_directory", "path", "rename")
-
-    def __init__(self, path: str, *, is_directory: bool, rename: str = "") -> None:
+    def __init__(self, path: str, *, is_directory: bool) -> None:
         self.path = path
         self.is_directory = is_directory
-        self.rename = rename
 
     @property
     def base(self) -> str:
         """The name of the archive's root: "." for the content of a directory."""
-        return self.rename or base_of(self.path)
+        return base_of(self.path)
 
 
 def base_of(path: str) -> str:
@@ -60,8 +57,6 @@ def asserts_directory(path: str) -> bool:
 
 class Target:
     """Where it goes: the path as written and what is there now."""
-
-    __slots__ = ("exists", "is_directory", "path")
 
     def __init__(self, path: str, *, exists: bool, is_directory: bool) -> None:
         self.path = path
@@ -131,8 +126,6 @@ def local_source(path: str, *, follow: bool) -> Source:
 
 class ContainerPath:
     """What the engine says of a path in a container."""
-
-    __slots__ = ("is_directory", "link_target", "name")
 
     def __init__(self, response: Response) -> None:
         import binascii

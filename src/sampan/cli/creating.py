@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import sys
 
 from sampan.cli.command import PROGRAM, Exit
 from sampan.cli.references import BadReference, familiar, join, split
 from sampan.client.errors import EngineError
 from sampan.errors import InvalidArgument, SampanError
+from sampan.lib.jsontext import encode
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -19,6 +21,8 @@ if TYPE_CHECKING:
 
 ALWAYS, MISSING, NEVER = "always", "missing", "never"
 BAD_FLAGS_STATUS = 125
+SOCKET = "/var/run/docker.sock"
+_FOLDER = "run/secrets/docker"
 
 
 def bad_flags(context: Context, error: SampanError) -> Exit:
@@ -82,10 +86,12 @@ class CidFile:
 
 
 def _pull(context: Context, image: str, platform: str, *, quiet: bool) -> None:
-    from sampan.cli.pulling import pull_image
+    from sampan.cli.commands.images.pull import request_pull
+    from sampan.cli.progress import show_progress
 
     name, label = split(image)
-    pull_image(context, name, label or "latest", platform=platform, quiet=quiet, to_stderr=True)
+    response = request_pull(context, name, label or "latest", platform)
+    show_progress(context.client.objects(response), None if quiet else sys.stderr)
 
 
 def _checked_reference(image: str) -> tuple[str, str] | None:
@@ -97,7 +103,7 @@ def _checked_reference(image: str) -> tuple[str, str] | None:
     except BadReference as error:
         if "64-byte" in str(error):
             return None
-        raise SampanError(str(error)) from error
+        raise
 
 
 def create(
@@ -112,8 +118,6 @@ def create(
     cidfile = CidFile(flags.text("cidfile"))
     logins = b""
     if flags.on("use-api-socket"):
-        from sampan.cli.apisocket import bring_logins, lend_socket
-
         logins = lend_socket(context, body)
     try:
         post = post or (lambda query: context.client.post("/containers/create", query, body))
@@ -152,3 +156,44 @@ def _create(
     for warning in answer.get("Warnings") or ():
         context.err(f"WARNING: {warning}\n")
     return str(answer["Id"])
+
+
+def lend_socket(context: Context, body: dict[str, Any]) -> bytes:
+    """Changes the request; returns the file of logins for the container, b"" for none."""
+    host = body["HostConfig"]
+    mount = {"Type": "bind", "Source": SOCKET, "Target": SOCKET}
+    host["Mounts"] = [*(host.get("Mounts") or ()), mount]
+    variables = body.get("Env") or []
+    if any(one.startswith("DOCKER_CONFIG=") for one in variables):
+        return b""
+    from sampan.cli.credentials import list_auths
+
+    auths = list_auths(context.config)
+    if not auths:
+        return b""
+    body["Env"] = [*variables, f"DOCKER_CONFIG=/{_FOLDER}"]
+    return encode({"auths": {key: _store(auth) for key, auth in auths.items()}}).encode()
+
+
+def _store(auth: dict[str, str]) -> dict[str, str]:
+    """As the configuration file has it."""
+    import binascii
+
+    pair = f"{auth.get('username', '')}:{auth.get('password', '')}".encode()
+    found = {"auth": binascii.b2a_base64(pair, newline=False).decode()}
+    if token := auth.get("identitytoken"):
+        found["identitytoken"] = token
+    return found
+
+
+def bring_logins(context: Context, container: str, file: bytes) -> None:
+    from sampan.cli.tarring import END, bytes_member
+
+    data = b"".join([*bytes_member(f"{_FOLDER}/config.json", file), END])
+    context.client.call(
+        "PUT",
+        f"/containers/{container}/archive",
+        query=[("path", "/")],
+        headers={"Content-Type": "application/x-tar"},
+        body=iter([data]),
+    ).read()

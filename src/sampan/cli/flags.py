@@ -39,18 +39,6 @@ class Flag:
     An old spelling `stands_for` another flag: its values are among that one's, in the order typed.
     """
 
-    __slots__ = (
-        "check",
-        "default",
-        "hidden",
-        "kind",
-        "name",
-        "short",
-        "shown",
-        "stands_for",
-        "text",
-    )
-
     def __init__(
         self,
         name: str,
@@ -84,8 +72,6 @@ HELP = Flag("help", "", "bool", "Print usage", hidden=True)
 
 class Flags:
     """Values by flag name; a flag that wasn't given reads as its kind's empty value."""
-
-    __slots__ = ("_defaults", "_values")
 
     def __init__(self, declared: Sequence[Flag]) -> None:
         self._values: dict[str, object] = {}

@@ -63,3 +63,18 @@ def label_heading(name: str) -> str:
 def label_of(labels: Mapping[str, str] | None) -> Callable[[str], str]:
     """`{{.Label "name"}}`: empty where there is none."""
     return lambda name: (labels or {}).get(name, "")
+
+
+def natural_order(name: str) -> list[tuple[int, str]]:
+    """A key for sorting."""
+    parts: list[tuple[int, str]] = []
+    digits = ""
+    for character in name + "\0":
+        if character.isdecimal():
+            digits += character
+            continue
+        if digits:
+            parts.append((int(digits), ""))
+            digits = ""
+        parts.append((ord(character), character))
+    return parts

@@ -121,8 +121,7 @@ def _if_there(path: str) -> str:
 
 def _without_verb(words: list[str]) -> int:
     """Help, or the complaint about an unknown verb."""
-    from sampan.cli.unknown import complain
-    from sampan.cli.usage import group_help, root_help
+    from sampan.cli.usage import complain, group_help, root_help
 
     if not words:
         sys.stdout.write(root_help(GLOBAL_FLAGS))

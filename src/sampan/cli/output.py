@@ -117,15 +117,11 @@ def _constant(value: object) -> Callable[[object], object]:
 
 
 def render_document(document: dict[str, Any], text: str, name: str = "") -> str:
-    """A template over one of the API's documents. Raises Exit; `name` is the template's."""
+    """Render the template `text`, called `name`, over one of the API's documents. Raises Exit."""
     from sampan.cli.shapes import typed
     from sampan.lib.gotemplate.nodes import TemplateError
-    from sampan.lib.gotemplate.template import Template
 
-    try:
-        template = Template(unescape(text), name=name)
-    except TemplateError as error:
-        raise Exit(TEMPLATE_STATUS, f"template parsing error: {error}") from error
+    template = parse_template(unescape(text), name=name, status=TEMPLATE_STATUS)
     try:
         return template.render(typed(document))
     except TemplateError as error:
@@ -137,14 +133,16 @@ def unescape(text: str) -> str:
     return text.replace("\\t", "\t").replace("\\n", "\n")
 
 
-def parse_template(text: str, *, name: str = "", offset: int = 0) -> Template:
+def parse_template(text: str, *, name: str = "", offset: int = 0, status: int = 1) -> Template:
+    """Parse a Go template. Raises Exit with `status`, in the words that Docker has for it."""
     from sampan.lib.gotemplate.nodes import TemplateError
     from sampan.lib.gotemplate.template import Template
 
     try:
         return Template(text, name=name, offset=offset)
     except TemplateError as error:
-        raise Exit(1, f"failed to parse template: {error}") from error
+        words = "failed to parse template" if status == 1 else "template parsing error"
+        raise Exit(status, f"{words}: {error}") from error
 
 
 def render(template: Template, data: object) -> str:

@@ -7,6 +7,8 @@ request is made are done here; the engine has the full grammar.
 
 from __future__ import annotations
 
+from sampan.errors import InvalidArgument
+
 DEFAULT_DOMAIN = "docker.io"
 INDEX_KEY = "https://index.docker.io/v1/"
 
@@ -16,9 +18,10 @@ _TAG = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZ_.-") | _LOWER
 _HEX = frozenset("0123456789abcdef")
 MAX_TAG = 128
 MAX_NAME = 255
+NAMES = ("os", "architecture", "variant")
 
 
-class BadReference(ValueError):
+class BadReference(InvalidArgument):
     """Not an image reference; the message is Docker's."""
 
 
@@ -92,3 +95,14 @@ def auth_key(name: str) -> str:
     """The key of the registry's credentials in the configuration file."""
     domain, _ = split_domain(name)
     return INDEX_KEY if domain == DEFAULT_DOMAIN else domain
+
+
+def platform_json(text: str) -> str:
+    from sampan.lib.jsontext import encode
+
+    return encode(dict(zip(NAMES, text.lower().split("/"), strict=False)))
+
+
+def platform_query(text: str) -> list[tuple[str, str]]:
+    """Nothing for ""."""
+    return [("platform", platform_json(text))] if text else []

@@ -10,7 +10,7 @@ from sampan.lib.tarwriter import header
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
 CHUNK = 1 << 18
 BLOCK = 512
@@ -47,28 +47,14 @@ class Packer:
         if kind is Kind.REGULAR:
             yield from _content(path, found.st_size)
 
-    def tree(
-        self, root: str, name: str, skip: Callable[[str, bool], bool] | None = None
-    ) -> Iterator[bytes]:
-        """Members for everything below `root`, sorted; `name` goes in front of theirs.
-
-        `skip(relative path, is directory)` leaves a member out; the members of a directory that
-        is skipped are still asked about.
-        """
-        yield from self._below(root, "", name, skip)
-
-    def _below(
-        self, root: str, inner: str, name: str, skip: Callable[[str, bool], bool] | None
-    ) -> Iterator[bytes]:
-        with os.scandir(os.path.join(root, inner)) as found:
+    def tree(self, root: str, prefix: str) -> Iterator[bytes]:
+        """Yield the members of everything below `root`, sorted, with `prefix` before the names."""
+        with os.scandir(root) as found:
             entries = sorted(found, key=lambda entry: entry.name)
         for entry in entries:
-            relative = f"{inner}/{entry.name}" if inner else entry.name
-            folder = entry.is_dir(follow_symlinks=False)
-            if skip is None or not skip(relative, folder):
-                yield from self.file(entry.path, name + relative)
-            if folder:
-                yield from self._below(root, relative, name, skip)
+            yield from self.file(entry.path, prefix + entry.name)
+            if entry.is_dir(follow_symlinks=False):
+                yield from self.tree(entry.path, f"{prefix}{entry.name}/")
 
 
 def _content(path: str, size: int) -> Iterator[bytes]:

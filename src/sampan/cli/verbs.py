@@ -14,7 +14,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "ps": ("containers.listing:LS", "List containers", "-"),
     "build": ("images.build:BUILD", "Build an image from a Dockerfile", "folders -"),
     "pull": ("images.pull:PULL", "Download an image from a registry", "image -"),
-    "push": ("images.push:PUSH", "Upload an image to a registry", "image -"),
+    "push": ("images.pull:PUSH", "Upload an image to a registry", "image -"),
     "images": ("images.listing:LS", "List images", "image -"),
     "login": ("registry.login:LOGIN", "Authenticate to a registry", "-"),
     "logout": ("registry.login:LOGOUT", "Log out from a registry", "-"),
@@ -47,7 +47,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
         "Copy files/folders between a container and the local filesystem",
         "container:|files container:|files -",
     ),
-    "create": ("containers.create:CREATE", "Create a new container", "image files"),
+    "create": ("containers.run:CREATE", "Create a new container", "image files"),
     "daemon": ("daemon:DAEMON", "Run the engine itself", "-"),
     "diff": (
         "containers.tree:DIFF",
@@ -309,7 +309,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     ),
     "service create": ("services.verbs:CREATE", "Create a new service", "image files"),
     "service inspect": (
-        "services.inspect:INSPECT",
+        "services.pretty:INSPECT",
         "Display detailed information on one or more services",
         "service",
     ),
@@ -334,7 +334,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     ),
     "service update": ("services.verbs:UPDATE", "Update a service", "service -"),
     "stack config": (
-        "stacks.config:CONFIG",
+        "stacks.files:CONFIG",
         "Outputs the final config file, after doing merges and interpolations",
         "-",
     ),

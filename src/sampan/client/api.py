@@ -36,11 +36,10 @@ class Hijacked:
         self.media_type = media_type
 
 
-def filters_text(filters: dict[str, list[str]]) -> str:
-    """The `filters` query parameter: {"key": {"value": true}}."""
-    return encode(
-        {key: dict.fromkeys(values, True) for key, values in filters.items()}, sort_keys=True
-    )
+def encode_filters(filters: dict[str, list[str]]) -> list[tuple[str, str]]:
+    """Return the filters as query parameters: `filters={"key": {"value": true}}`, or none."""
+    found = {key: dict.fromkeys(values, True) for key, values in filters.items()}
+    return [("filters", encode(found, sort_keys=True))] if filters else []
 
 
 class Client:
@@ -115,6 +114,15 @@ class Client:
 
     def get(self, path: str, query: Query = ()) -> Any:
         return decode(self.call("GET", path, query=query).read())
+
+    def find(self, path: str, query: Query = ()) -> Any:
+        """Get an object like `get`, but return None if the engine answers 404."""
+        try:
+            return self.get(path, query)
+        except EngineError as error:
+            if error.status != 404:
+                raise
+            return None
 
     def post(self, path: str, query: Query = (), body: object = None) -> Any:
         """Posts `body` as JSON (None: no body at all); the decoded answer, None when empty."""

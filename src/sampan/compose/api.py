@@ -8,10 +8,9 @@ from `find_...` and an EngineError with status 404 everywhere else.
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from sampan.client.api import Client, Hijacked, filters_text
+from sampan.client.api import Client, Hijacked, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import Response, quote
-from sampan.lib.jsontext import decode
 
 Json = dict[str, Any]
 Query = list[tuple[str, str]]
@@ -28,9 +27,8 @@ class EngineApi:
 
     def list_containers(self, labels: Sequence[str], *, all_states: bool = True) -> list[Json]:
         query: Query = [("all", "1")] if all_states else []
-        query.append(("filters", filters_text({"label": list(labels)})))
-        found: list[Json] = self.client.get("/containers/json", query)
-        return found
+        query += encode_filters({"label": list(labels)})
+        return list(self.client.get("/containers/json", query))
 
     def inspect_container(self, container: str) -> Json:
         found: Json = self.client.get(_container(container, "/json"))
@@ -132,14 +130,11 @@ class EngineApi:
     # Networks, volumes, images
 
     def find_network(self, name: str) -> Json | None:
-        found: Json | None = self._find(f"/networks/{quote(name)}")
+        found: Json | None = self.client.find(f"/networks/{quote(name)}")
         return found
 
     def list_networks(self, labels: Sequence[str]) -> list[Json]:
-        found: list[Json] = self.client.get(
-            "/networks", [("filters", filters_text({"label": list(labels)}))]
-        )
-        return found
+        return list(self.client.get("/networks", encode_filters({"label": list(labels)})))
 
     def create_network(self, body: Json) -> str:
         return str(self.client.post("/networks/create", body=body)["Id"])
@@ -156,13 +151,12 @@ class EngineApi:
         self.client.post(f"/networks/{quote(network)}/disconnect", body=body)
 
     def find_volume(self, name: str) -> Json | None:
-        found: Json | None = self._find(f"/volumes/{quote(name)}")
+        found: Json | None = self.client.find(f"/volumes/{quote(name)}")
         return found
 
     def list_volumes(self, labels: Sequence[str]) -> list[Json]:
-        query = [("filters", filters_text({"label": list(labels)}))]
-        found: list[Json] = self.client.get("/volumes", query)["Volumes"] or []
-        return found
+        answer = self.client.get("/volumes", encode_filters({"label": list(labels)}))
+        return list(answer["Volumes"] or ())
 
     def create_volume(self, body: Json) -> None:
         self.client.post("/volumes/create", body=body)
@@ -171,14 +165,13 @@ class EngineApi:
         self.client.delete(f"/volumes/{quote(name)}", [("force", "1")])
 
     def find_image(self, image: str) -> Json | None:
-        found: Json | None = self._find(f"/images/{quote(image, '/:@')}/json")
+        found: Json | None = self.client.find(f"/images/{quote(image, '/:@')}/json")
         return found
 
     def list_images(self, labels: Sequence[str]) -> list[Json]:
-        """Those with a name."""
-        filters = filters_text({"label": list(labels), "dangling": ["false"]})
-        found: list[Json] = self.client.get("/images/json", [("filters", filters)])
-        return found
+        """Return the images that have these labels and a name."""
+        query = encode_filters({"label": list(labels), "dangling": ["false"]})
+        return list(self.client.get("/images/json", query))
 
     def remove_image(self, image: str) -> None:
         self.client.delete(f"/images/{quote(image, '/:@')}")
@@ -187,17 +180,6 @@ class EngineApi:
 
     def events(self, query: Query) -> Response:
         return self.client.call("GET", "/events", query=query)
-
-    def objects(self, response: Response) -> Iterator[Any]:
-        return self.client.objects(response)
-
-    def _find(self, path: str) -> Any:
-        try:
-            return decode(self.client.call("GET", path).read())
-        except EngineError as error:
-            if error.status == NOT_FOUND:
-                return None
-            raise
 
 
 def _container(container: str, rest: str = "") -> str:

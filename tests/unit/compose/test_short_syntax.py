@@ -1,7 +1,7 @@
 import pytest
 
+from sampan.compose.load.canonical import BadPort, parse_ports
 from sampan.compose.load.shellwords import BadCommandLine, split
-from sampan.compose.model.port_spec import BadPort, parse_ports
 from sampan.compose.model.scalars import Bytes, Duration, FileMode, Float32
 from sampan.compose.model.volume_spec import BadVolume, parse_volume
 from sampan.errors import InvalidArgument

@@ -83,7 +83,7 @@ def _source(context: Context, flags: Flags, names: list[str]) -> Source:
 def _kubernetes(source: Source, flags: Flags) -> tuple[dict[str, str], Report]:
     """Texts by file name; the one without a name is for standard output."""
     from sampan.compose.convert.kubernetes import kubernetes
-    from sampan.compose.convert.output import documents, files
+    from sampan.compose.convert.report import documents, files
 
     manifests, report = kubernetes(
         source,
@@ -95,7 +95,7 @@ def _kubernetes(source: Source, flags: Flags) -> tuple[dict[str, str], Report]:
 
 def _ecs(source: Source) -> tuple[dict[str, str], Report]:
     from sampan.compose.convert.ecs import ecs
-    from sampan.compose.convert.output import task_definition
+    from sampan.compose.convert.report import task_definition
 
     definition, report = ecs(source)
     text = task_definition(definition)

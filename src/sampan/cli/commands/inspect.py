@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
-from sampan.cli.output import TEMPLATE_STATUS, unescape
-from sampan.cli.platforms import platform_query
+from sampan.cli.output import TEMPLATE_STATUS, parse_template, unescape
+from sampan.cli.references import platform_query
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.errors import SampanError
@@ -85,12 +85,8 @@ def _templated(found: Sequence[Any], text: str) -> tuple[str, str]:
     """
     from sampan.cli.shapes import typed
     from sampan.lib.gotemplate.nodes import TemplateError
-    from sampan.lib.gotemplate.template import Template
 
-    try:
-        template = Template(unescape(text))
-    except TemplateError as error:
-        raise Exit(TEMPLATE_STATUS, f"template parsing error: {error}") from error
+    template = parse_template(unescape(text), status=TEMPLATE_STATUS)
     lines: list[str] = []
     for item in found:
         try:
@@ -116,6 +112,18 @@ def show(context: Context, format_text: str, get: Get, names: Sequence[str]) -> 
     for failure in failures:
         context.err(failure + "\n")
     return 1 if failures else 0
+
+
+def show_or_describe(
+    context: Context, flags: Flags, get: Get, names: Sequence[str], describe: Callable[[Any], str]
+) -> int:
+    """Print the objects like `show`, or with `--pretty` as the text that `describe` returns."""
+    if not flags.on("pretty"):
+        return show(context, flags.text("format"), get, names)
+    if flags.text("format"):
+        raise Exit(1, "--format is incompatible with human friendly format")
+    context.out("".join(describe(get(name)) for name in names))
+    return 0
 
 
 def run(context: Context, flags: Flags, names: list[str]) -> int:

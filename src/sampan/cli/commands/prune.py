@@ -5,12 +5,11 @@ from __future__ import annotations
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT, check_builder
 from sampan.cli.flags import Flag
-from sampan.cli.prompt import confirmed
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
     from typing import Any
 
     from sampan.cli.context import Context
@@ -46,7 +45,7 @@ def _filters(context: Context, flags: Flags) -> Filters:
 
 
 def _post(context: Context, noun: str, filters: Filters) -> Any:
-    query = [("filters", filters_text(filters))] if filters else []
+    query = encode_filters(filters)
     return context.client.post(f"/{noun}/prune", query) or {}
 
 
@@ -92,35 +91,34 @@ def prune_cache(
     """`bounds` are in bytes, by the API's names."""
     query = [("all", "1")] if whole else []
     query += [(name, str(size_bytes)) for name, size_bytes in (bounds or {}).items() if size_bytes]
-    if filters:
-        query.append(("filters", filters_text(filters)))
+    query += encode_filters(filters)
     answer = context.client.post("/build/prune", query) or {}
     text = _lines("Deleted build cache objects", answer.get("CachesDeleted") or [])
     return answer.get("SpaceReclaimed") or 0, text
 
 
-def containers(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    if not flags.on("force") and not confirmed(context, CONTAINERS_WARNING):
-        return 0
-    size, text = prune_containers(context, _filters(context, flags))
-    context.out(text)
-    _reclaimed(context, size)
+def _prune(context: Context, flags: Flags, warning: str, act: Callable[[], tuple[int, str]]) -> int:
+    """Ask the user unless forced, then call `act` and print what it removed and the space freed."""
+    if flags.on("force") or context.confirm(warning):
+        size_bytes, text = act()
+        context.out(text)
+        _reclaimed(context, size_bytes)
     return 0
+
+
+def containers(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    filters = _filters(context, flags)
+    return _prune(context, flags, CONTAINERS_WARNING, lambda: prune_containers(context, filters))
 
 
 def images(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    whole = flags.on("all")
+    filters, whole = _filters(context, flags), flags.on("all")
     warning = IMAGES_WARNING if whole else DANGLING_WARNING
-    if not flags.on("force") and not confirmed(context, warning):
-        return 0
-    size, text = prune_images(context, _filters(context, flags), whole=whole)
-    context.out(text)
-    _reclaimed(context, size)
-    return 0
+    return _prune(context, flags, warning, lambda: prune_images(context, filters, whole=whole))
 
 
 def networks(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    if not flags.on("force") and not confirmed(context, NETWORKS_WARNING):
+    if not flags.on("force") and not context.confirm(NETWORKS_WARNING):
         return 0
     _, text = prune_networks(context, _filters(context, flags))
     context.out(text)
@@ -135,25 +133,17 @@ def volumes(context: Context, flags: Flags, _arguments: list[str]) -> int:
             raise Exit(1, "conflicting options: cannot specify both --all and --filter all=1")
         filters["all"] = ["true"]
     warning = VOLUMES_WARNING if whole else ANONYMOUS_WARNING
-    if not flags.on("force") and not confirmed(context, warning):
-        return 0
-    size, text = prune_volumes(context, filters)
-    context.out(text)
-    _reclaimed(context, size)
-    return 0
+    return _prune(context, flags, warning, lambda: prune_volumes(context, filters))
 
 
 def build_cache(context: Context, flags: Flags, _arguments: list[str]) -> int:
     check_builder(context, flags)
-    whole = flags.on("all")
+    filters, whole = flags.filters(), flags.on("all")
     warning = WHOLE_CACHE_WARNING if whole else CACHE_WARNING
-    if not flags.on("force") and not confirmed(context, warning):
-        return 0
     bounds = {name: flags.number(name) for name in CACHE_BOUNDS}
-    size, text = prune_cache(context, flags.filters(), whole=whole, bounds=bounds)
-    context.out(text)
-    _reclaimed(context, size)
-    return 0
+    return _prune(
+        context, flags, warning, lambda: prune_cache(context, filters, whole=whole, bounds=bounds)
+    )
 
 
 def _system_warning(flags: Flags) -> str:
@@ -178,7 +168,7 @@ def system(context: Context, flags: Flags, _arguments: list[str]) -> int:
     filters = _filters(context, flags)
     if flags.on("volumes") and "until" in filters:
         raise Exit(1, 'ERROR: The "until" filter is not supported with "--volumes"')
-    if not flags.on("force") and not confirmed(context, _system_warning(flags)):
+    if not flags.on("force") and not context.confirm(_system_warning(flags)):
         return 0
     whole = flags.on("all")
     steps = [prune_containers(context, filters), prune_networks(context, filters)]

@@ -17,7 +17,6 @@ from pathlib import Path
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
 from sampan.cli.output import Listing
-from sampan.cli.prompt import confirmed
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -121,7 +120,7 @@ def _install(context: Context, flags: Flags, findings: Sequence[Finding]) -> boo
         _explain_nothing(context, needs_of(findings, *statuses))
         return False
     _need_root("--install")
-    if not flags.on("yes") and not confirmed(context, f"This will run: {' '.join(command)}"):
+    if not flags.on("yes") and not context.confirm(f"This will run: {' '.join(command)}"):
         return False
     _carry_out(command)
     return True
@@ -169,7 +168,7 @@ def _service(context: Context, *, yes: bool) -> int:
         return 0
     if init.after_writing:
         service.run(init.after_writing)
-    if not yes and not confirmed(context, f"This will run:{_enabling_text(init)}"):
+    if not yes and not context.confirm(f"This will run:{_enabling_text(init)}"):
         context.say(f"To enable it later:{_enabling_text(init)}")
         return 0
     for step in init.enabling:

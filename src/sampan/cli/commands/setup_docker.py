@@ -8,7 +8,6 @@ import time
 
 from sampan.cli.command import Exit
 from sampan.cli.human import size3
-from sampan.cli.prompt import confirmed
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -128,7 +127,7 @@ def _undo(context: Context, flags: Flags, back: MovingBack) -> bool:
     """Hand everything to dockerd again, if the user doesn't want to stay; whether that's done."""
     context.say("Not everything runs here, see above.")
     question = "Now Docker runs everything again, with what has changed meanwhile."
-    if not flags.on("yes") and not confirmed(context, question):
+    if not flags.on("yes") and not context.confirm(question):
         return False
     if back.undo():
         return False
@@ -165,7 +164,7 @@ def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: Bars) -> bo
         again = (
             "This engine's containers are copies of what Docker has now; they are removed first."
         )
-        if not yes and not confirmed(context, again):
+        if not yes and not context.confirm(again):
             return False
         moving.renew()
     new = find_new(old, moving.journal)
@@ -177,7 +176,7 @@ def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: Bars) -> bo
     )
     context.out(describe(new, settings, shutil.disk_usage(moving.journal.folder.parent).free))
     first = "Images and volumes are copied first; Docker runs on, and nothing of it is changed."
-    if not yes and not confirmed(context, first):
+    if not yes and not context.confirm(first):
         return False
     if failed := moving.prepare(new):
         raise Exit(1, f"{failed} of them couldn't be copied: Docker still runs as before")
@@ -189,7 +188,7 @@ def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: Bars) -> bo
         "and they start here. Until then they are away. Without a yes Docker runs on; run this\n"
         "again when it suits."
     )
-    if not yes and not confirmed(context, second):
+    if not yes and not context.confirm(second):
         return False
     if settings.text:
         moving.journal.data.settings = {OUR_SETTINGS: settings.text}
@@ -257,7 +256,7 @@ def move_back(context: Context, flags: Flags) -> int:
         "This engine's containers are stopped and it is switched off; Docker's volumes and\n"
         "containers get what has changed since, and dockerd runs everything again."
     )
-    if stage is not Stage.RETURNING and not flags.on("yes") and not confirmed(context, question):
+    if stage is not Stage.RETURNING and not flags.on("yes") and not context.confirm(question):
         return 0
     if not journal.data.handed:
         moving.leave()

@@ -63,8 +63,6 @@ def _in_verb(context: Context, row: str, words: Sequence[str], current: str) -> 
 
         return complete_compose(context, words, current)
     if row.startswith("hub") and current.startswith("-"):
-        from sampan.cli.completion.hub import list_hub_flags
-
         return Completion(list_hub_flags([*row.split()[1:], *words]))
     from sampan.cli.main import load
 
@@ -83,3 +81,13 @@ def global_words(flags: Sequence[Flag], words: Sequence[str]) -> list[str]:
     except FlagError:
         return []
     return list(words[: len(words) - len(rest)])
+
+
+def list_hub_flags(words: Sequence[str]) -> list[tuple[str, str]]:
+    """Those of `hub`, or of the command below it that `words` name, with what help says."""
+    try:
+        module = __import__("sampan.hub.commandline", fromlist=["list_flags"])
+    except ModuleNotFoundError:  # the extra `hub` isn't installed
+        return []
+    found: list[tuple[str, str]] = module.list_flags(list(words))
+    return found

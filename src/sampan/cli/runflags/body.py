@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from sampan.cli.runflags.checks import restart_policy
 from sampan.cli.runflags.devices import security_options, split_devices, storage_options
 from sampan.cli.runflags.health import healthcheck
 from sampan.cli.runflags.keyvalues import environment, labels
 from sampan.cli.runflags.mounts import split_volumes, tmpfs
 from sampan.cli.runflags.networks import Attachment, attachments, mac_address
 from sampan.cli.runflags.ports import published
-from sampan.cli.runflags.restart import restart_policy
 from sampan.errors import InvalidArgument
 
 TYPE_CHECKING = False

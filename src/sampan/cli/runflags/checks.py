@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import os
 
+from sampan.errors import InvalidArgument
+
 ULIMIT_NAMES = frozenset(
     {
         "core",
@@ -132,27 +134,25 @@ def _limit(text: str) -> int:
 
 
 def weight_device(text: str) -> dict[str, object]:
-    path, colon, weight = text.partition(":")
-    if not colon:
-        raise ValueError(f"bad format: {text}")
-    _check_device_path(path, text)
+    path, weight = _split_device(text)
     if not weight.isdecimal() or (int(weight) and not 10 <= int(weight) <= 1000):
         raise ValueError(f"invalid weight for device: {text}")
     return {"Path": path, "Weight": int(weight)}
 
 
-def _check_device_path(path: str, text: str) -> None:
+def _split_device(text: str) -> tuple[str, str]:
+    path, colon, value = text.partition(":")
+    if not colon:
+        raise ValueError(f"bad format: {text}")
     if not path.startswith("/dev/"):
         raise ValueError(f"bad format for device path: {text}")
+    return path, value
 
 
 def byte_rate(text: str) -> dict[str, object]:
     from sampan.lib.units import parse_size_bytes
 
-    path, colon, rate = text.partition(":")
-    if not colon:
-        raise ValueError(f"bad format: {text}")
-    _check_device_path(path, text)
+    path, rate = _split_device(text)
     try:
         value = parse_size_bytes(rate)
     except ValueError as error:
@@ -165,10 +165,7 @@ def byte_rate(text: str) -> dict[str, object]:
 
 
 def operation_rate(text: str) -> dict[str, object]:
-    path, colon, rate = text.partition(":")
-    if not colon:
-        raise ValueError(f"bad format: {text}")
-    _check_device_path(path, text)
+    path, rate = _split_device(text)
     if not rate.isdecimal():
         raise ValueError(
             f"invalid rate for device: {text}. The correct format is <device-path>:<number>. "
@@ -207,3 +204,16 @@ def health_reaction(text: str) -> str:
     if text not in HEALTH_REACTIONS:
         raise ValueError(f"must be one of {', '.join(HEALTH_REACTIONS)}")
     return text
+
+
+def restart_policy(text: str) -> dict[str, object]:
+    name, colon, count = text.partition(":")
+    if colon and not name:
+        raise InvalidArgument("invalid restart policy format: no policy provided before colon")
+    if ":" in count:
+        raise InvalidArgument("invalid restart policy format")
+    if colon and not count.removeprefix("-").isdecimal():
+        raise InvalidArgument(
+            "invalid restart policy format: maximum retry count must be an integer"
+        )
+    return {"Name": name, "MaximumRetryCount": int(count) if colon else 0}

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from sampan.cli.command import Exit
 from sampan.cli.credentials import auth_header
-from sampan.cli.references import BadReference, familiar, join, split
-from sampan.client.api import filters_text
+from sampan.cli.references import familiar, join, split
+from sampan.client.api import encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.lib.jsontext import decode
@@ -33,7 +33,7 @@ def file_references(client: Client, kind: str, wanted: list[Document]) -> list[D
         if targets.count(target) > 1:
             raise Exit(1, f"duplicate {kind} target for {target} not allowed")
     names = sorted({each["source"] for each in wanted})
-    query = [("filters", filters_text({"name": names}))]
+    query = encode_filters({"name": names})
     known = {each["Spec"]["Name"]: each["ID"] for each in client.get(f"/{kind}s", query)}
     found = []
     for each in wanted:
@@ -59,10 +59,7 @@ def pin_image(context: Context, spec: Document) -> str:
     """
     container = spec["TaskTemplate"]["ContainerSpec"]
     image = container["Image"]
-    try:
-        name, label = split(image)
-    except BadReference as error:
-        raise Exit(1, str(error)) from error
+    name, label = split(image)
     if ":" in label:
         return ""
     reference = join(familiar(name), label or "latest")
@@ -73,8 +70,12 @@ def pin_image(context: Context, spec: Document) -> str:
             f"/distribution/{quote(reference, '/:@')}/json",
             headers={"X-Registry-Auth": auth_header(context, name)},
         )
-    except EngineError as error:
-        return warning(reference, error)
+    except EngineError:
+        return (
+            f"image {reference} could not be accessed on a registry to record\nits digest. Each "
+            f"node will access {reference} independently,\npossibly leading to different nodes "
+            "running different\nversions of the image.\n\n"
+        )
     found = decode(answer.read())
     digest = (found.get("Descriptor") or {}).get("digest", "")
     if digest:
@@ -87,17 +88,6 @@ def pin_image(context: Context, spec: Document) -> str:
         placement = spec["TaskTemplate"].get("Placement") or {}
         spec["TaskTemplate"]["Placement"] = {**placement, "Platforms": platforms}
     return ""
-
-
-def warning(reference: str, error: EngineError) -> str:
-    if error.status in {401, 403}:
-        why = "image " + reference + " could not be accessed on a registry to record\nits digest."
-    else:
-        why = f"image {reference} could not be accessed on a registry to record\nits digest."
-    return (
-        f"{why} Each node will access {reference} independently,\npossibly leading to different "
-        f"nodes running different\nversions of the image.\n\n"
-    )
 
 
 def auth_headers(context: Context, spec: Document, *, send: bool) -> dict[str, str]:

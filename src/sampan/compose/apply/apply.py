@@ -6,9 +6,9 @@ fails, the new one is removed again. A replacement broken off by a crash is foun
 next plan keeps the newer container and renames it.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import TypeVar
+from functools import partial
 
 from sampan.compose.api import EngineApi, Json
 from sampan.compose.apply.conditions import Waiting, is_waited_for
@@ -17,7 +17,7 @@ from sampan.compose.apply.hooks import Heard, run_hooks, stop
 from sampan.compose.apply.injection import inject
 from sampan.compose.apply.mounts import name_images_by_id
 from sampan.compose.apply.parallel import UNLIMITED, Step, run_steps
-from sampan.compose.apply.progress import Progress, Reporter, container_subject
+from sampan.compose.apply.progress import Progress, Reporter, container_subject, report_step
 from sampan.compose.apply.references import hash_of, resolved
 from sampan.compose.apply.resources import network_body, volume_body
 from sampan.compose.apply.surroundings import Inherited, Surroundings
@@ -28,8 +28,6 @@ from sampan.compose.plan.actions import Action, Kind, Plan, Subject
 from sampan.compose.plan.observe import Observed, ObservedContainer
 from sampan.errors import SampanError
 from sampan.lib.records import Record
-
-T = TypeVar("T")
 
 
 class ApplyOptions(Record, frozen=True, kw_only=True):
@@ -107,7 +105,7 @@ class Apply:
             "Name": pair.create.name,
             "Platform": service.platform,
             "After": sorted(pair.after),
-            "Config": self._body(service, pair.create, pair.create.number, None),
+            "Config": self._body(service, pair.create, None),
         }
 
     def _step(self, action: Action) -> Step:
@@ -115,27 +113,19 @@ class Apply:
         return Step(action.id, lambda: act(self, action), action.after)
 
     def _with_waits(self, plan: Plan, steps: list[Step]) -> list[Step]:
-        """Before the starts of a service stands one step that waits for its dependencies."""
-        starts = {action.id: action for action in plan.actions if action.kind is Kind.START}
+        """Return the steps with a wait for each service's dependencies before its starts."""
+        starts = {action.id: action.key for action in plan.actions if action.kind is Kind.START}
         waits: dict[str, Step] = {}
         found = []
         for step in steps:
-            action = starts.get(step.name)
-            if action is None:
-                found.append(step)
-                continue
-            service = self._project.services[action.key]
-            if not any(is_waited_for(how) for how in service.depends_on.values()):
-                found.append(step)
-                continue
-            name = f"wait for dependencies of {service.name}"
-            if name not in waits:
-                waits[name] = Step(name, self._dependencies_wait(service), step.after)
-            found.append(Step(step.name, step.run, step.after | {name}))
+            service = self._project.services[starts[step.name]] if step.name in starts else None
+            if service is not None and any(map(is_waited_for, service.depends_on.values())):
+                name = f"wait for dependencies of {service.name}"
+                wait = partial(self.wait_for_dependencies, service)
+                waits.setdefault(name, Step(name, wait, step.after))
+                step = Step(step.name, step.run, step.after | {name})
+            found.append(step)
         return [*waits.values(), *found]
-
-    def _dependencies_wait(self, service: Service) -> "_Wait":
-        return _Wait(self, service)
 
     def wait_for_dependencies(self, service: Service) -> None:
         wanted = {
@@ -148,14 +138,9 @@ class Apply:
     # Networks and volumes
 
     def create_network(self, action: Action) -> None:
-        reporter = Reporter(self._progress, f"Network {action.name}")
-        reporter.working("Creating")
         network = self._project.networks[action.key]
-        self._reporting(
-            reporter,
-            lambda: self._api.create_network(network_body(self._project, action.key, network)),
-        )
-        reporter.done("Created")
+        with report_step(self._progress, f"Network {action.name}", "Creating", "Created"):
+            self._api.create_network(network_body(self._project, action.key, network))
 
     def recreate_network(self, action: Action) -> None:
         """Containers leave it first, and come back as they were unless they are replaced, too."""
@@ -182,14 +167,9 @@ class Apply:
         return {name: value for name, value in known[network].items() if name in wanted and value}
 
     def create_volume(self, action: Action) -> None:
-        reporter = Reporter(self._progress, f"Volume {action.name}")
-        reporter.working("Creating")
         volume = self._project.volumes[action.key]
-        self._reporting(
-            reporter,
-            lambda: self._api.create_volume(volume_body(self._project, action.key, volume)),
-        )
-        reporter.done("Created")
+        with report_step(self._progress, f"Volume {action.name}", "Creating", "Created"):
+            self._api.create_volume(volume_body(self._project, action.key, volume))
 
     def recreate_volume(self, action: Action) -> None:
         """Its content goes, so do the project's containers that mount it."""
@@ -202,77 +182,52 @@ class Apply:
     # Containers
 
     def create_container(self, action: Action) -> None:
-        reporter = Reporter(self._progress, container_subject(action.name))
-        reporter.working("Creating")
-        self._create(reporter, action, action.name, action.number)
-        reporter.done("Created")
+        with report_step(self._progress, container_subject(action.name), "Creating", "Created"):
+            self._create(action, action.name)
 
     def recreate_container(self, action: Action) -> None:
+        """Create the new container under an interim name, remove the old one, rename the new."""
         old = action.container
         assert old is not None
         if old.id in self._gone:
-            self._recreate_gone(action, old)
+            self.create_container(action)
             return
-        reporter = Reporter(self._progress, container_subject(action.name))
-        reporter.working("Recreate")
-        interim = f"{old.id[:12]}_{action.name}"
-        new = self._create(reporter, action, interim, old.number, replaced=old)
-        try:
-            hooks = (
-                self._project.services[action.key].pre_stop if old.id not in self._stopped else ()
-            )
-            stop(self._api, old, hooks, self._options.stop_timeout_s)
-            self._api.remove_container(old.id)
-        except SampanError as error:
-            reporter.failed(detail=error.message)
-            with suppress(SampanError):
-                self._api.remove_container(new, force=True)
-            self.containers.drop(action.key, new)
-            raise
-        self.containers.drop(action.key, old.id)
-        self._api.rename_container(new, action.name)
-        self.containers.put(action.key, new, action.name)
-        reporter.done("Recreated")
+        hooks = () if old.id in self._stopped else self._project.services[action.key].pre_stop
+        with report_step(self._progress, container_subject(action.name), "Recreate", "Recreated"):
+            new = self._create(action, f"{old.id[:12]}_{action.name}", replaced=old)
+            try:
+                stop(self._api, old, hooks, self._options.stop_timeout_s)
+                self._api.remove_container(old.id)
+            except SampanError:
+                with suppress(SampanError):
+                    self._api.remove_container(new, force=True)
+                self.containers.drop(action.key, new)
+                raise
+            self.containers.drop(action.key, old.id)
+            self._api.rename_container(new, action.name)
+            self.containers.put(action.key, new, action.name)
 
-    def _recreate_gone(self, action: Action, old: ObservedContainer) -> None:
-        reporter = Reporter(self._progress, container_subject(action.name))
-        reporter.working("Creating")
-        self._create(reporter, action, action.name, old.number)
-        reporter.done("Created")
-
-    def _create(
-        self,
-        reporter: Reporter,
-        action: Action,
-        name: str,
-        number: int,
-        *,
-        replaced: ObservedContainer | None = None,
-    ) -> str:
+    def _create(self, action: Action, name: str, replaced: ObservedContainer | None = None) -> str:
         service = self._project.services[action.key]
-        body = self._reporting(reporter, lambda: self._body(service, action, number, replaced))
-        answer = self._reporting(
-            reporter, lambda: self._api.create_container(name, service.platform, body)
-        )
+        body = self._body(service, action, replaced)
+        answer = self._api.create_container(name, service.platform, body)
         self.warnings.extend(answer.get("Warnings") or ())
         self.containers.put(service.name, answer["Id"], name)
         return str(answer["Id"])
 
-    def _body(
-        self, service: Service, action: Action, number: int, replaced: ObservedContainer | None
-    ) -> Json:
+    def _body(self, service: Service, action: Action, replaced: ObservedContainer | None) -> Json:
         known = resolved(service, self.containers.ids())
         image = self._observed.images.get(image_name(self._project, service))
         image_volumes = image.volumes if image else frozenset()
         around = Surroundings(
-            number=number,
+            number=action.number,
             name=action.name,
             config_hash=hash_of(known),
             image=image.id if image else "",
             image_volumes=image_volumes,
             inherited=self._inherited(service, image_volumes, replaced),
             links=self.containers.names(),
-            replaces=f"{service.name}-{number}" if replaced else "",
+            replaces=f"{service.name}-{action.number}" if replaced else "",
         )
         ids = {name: each.id for name, each in self._observed.images.items()}
         return create_body(self._project, name_images_by_id(known, ids), around)
@@ -299,32 +254,24 @@ class Apply:
         ]
 
     def start_container(self, action: Action) -> None:
+        """Copy secrets and configs into the container, start it and run its post_start hooks."""
         service = self._project.services[action.key]
         container = self.containers.find(action.key, action.name)
-        reporter = Reporter(self._progress, container_subject(action.name))
-        reporter.working("Starting")
-
-        def start() -> None:
+        with report_step(self._progress, container_subject(action.name), "Starting", "Started"):
             inject(self._api, self._project, service, container)
             self._api.start_container(container)
             run_hooks(self._api, service.name, container, service.post_start, self._heard)
-
-        self._reporting(reporter, start)
-        reporter.done("Started")
 
     def stop_container(self, action: Action) -> None:
         assert action.container is not None
         self._stop(action.container)
 
     def _stop(self, container: ObservedContainer) -> None:
-        reporter = Reporter(self._progress, container_subject(container.name))
-        reporter.working("Stopping")
         service = self._project.services.get(container.service)
         hooks = service.pre_stop if service else ()
-        timeout_s = self._options.stop_timeout_s
-        self._reporting(reporter, lambda: stop(self._api, container, hooks, timeout_s))
-        self._stopped.add(container.id)
-        reporter.done("Stopped")
+        with report_step(self._progress, container_subject(container.name), "Stopping", "Stopped"):
+            stop(self._api, container, hooks, self._options.stop_timeout_s)
+            self._stopped.add(container.id)
 
     def remove_container(self, action: Action) -> None:
         assert action.container is not None
@@ -332,10 +279,8 @@ class Apply:
 
     def _remove(self, container: ObservedContainer) -> None:
         self._stop(container)
-        reporter = Reporter(self._progress, container_subject(container.name))
-        reporter.working("Removing")
-        self._reporting(reporter, lambda: self._api.remove_container(container.id, force=True))
-        reporter.done("Removed")
+        with report_step(self._progress, container_subject(container.name), "Removing", "Removed"):
+            self._api.remove_container(container.id, force=True)
         self._gone.add(container.id)
         self.containers.drop(container.service, container.id)
 
@@ -347,26 +292,6 @@ class Apply:
     def keep_container(self, action: Action) -> None:
         if action.container is not None and action.container.running:
             Reporter(self._progress, container_subject(action.name)).done("Running")
-
-    @staticmethod
-    def _reporting(reporter: Reporter, act: Callable[[], T]) -> T:
-        """Runs it; a failure is reported before it is raised."""
-        try:
-            return act()
-        except SampanError as error:
-            reporter.failed(detail=error.message)
-            raise
-
-
-class _Wait:
-    """The step that waits for one service's dependencies."""
-
-    def __init__(self, apply: Apply, service: Service) -> None:
-        self._apply = apply
-        self._service = service
-
-    def __call__(self) -> None:
-        self._apply.wait_for_dependencies(self._service)
 
 
 _ACTS = {

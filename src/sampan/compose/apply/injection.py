@@ -31,37 +31,22 @@ class ReadOnlyRoot(Unsupported):
 
 
 def inject(api: EngineApi, project: Project, service: Service, container: str) -> None:
-    """Copies what belongs into the container. Raises VariableMissing or ReadOnlyRoot."""
-    for reference in service.secrets:
-        file = project.secrets[reference.source]
-        _put(
-            api, project, service, container, ("secret", file, reference, secret_target(reference))
-        )
-    for reference in service.configs:
-        file = project.configs[reference.source]
-        _put(
-            api, project, service, container, ("config", file, reference, config_target(reference))
-        )
+    """Copy the secrets and configs that aren't bound files into the container.
 
-
-def _put(
-    api: EngineApi,
-    project: Project,
-    service: Service,
-    container: str,
-    what: tuple[str, FileObject, FileReference, str],
-) -> None:
-    kind, file, reference, target = what
-    if file.file or file.external:
-        return
-    content = file.content
-    if file.environment and not content and file.environment not in project.environment:
-        raise VariableMissing(kind, file)
-    if service.read_only:
-        raise ReadOnlyRoot(kind, file, service.name)
-    archive = file_archive(target, content.encode("utf-8", "surrogateescape"), reference)
-    owned = bool(reference.uid or reference.gid)
-    api.put_archive(container, "/", archive, copy_owner=owned)
+    Raises VariableMissing or ReadOnlyRoot.
+    """
+    files = [("secret", project.secrets, one, secret_target(one)) for one in service.secrets]
+    files += [("config", project.configs, one, config_target(one)) for one in service.configs]
+    for kind, known, reference, target in files:
+        file = known[reference.source]
+        if file.file or file.external:
+            continue
+        if file.environment and not file.content and file.environment not in project.environment:
+            raise VariableMissing(kind, file)
+        if service.read_only:
+            raise ReadOnlyRoot(kind, file, service.name)
+        archive = file_archive(target, file.content.encode("utf-8", "surrogateescape"), reference)
+        api.put_archive(container, "/", archive, copy_owner=bool(reference.uid or reference.gid))
 
 
 def file_archive(target: str, content: bytes, reference: FileReference) -> bytes:

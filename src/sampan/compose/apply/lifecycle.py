@@ -5,17 +5,18 @@ side. Without the project's files the order comes from the containers' own label
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from functools import partial
 
 from sampan.compose.api import EngineApi
 from sampan.compose.apply.hooks import Heard, run_hooks, stop
 from sampan.compose.apply.parallel import UNLIMITED, Step, run_steps
-from sampan.compose.apply.progress import Progress, Reporter, container_subject
+from sampan.compose.apply.progress import Progress, container_subject, report_step
 from sampan.compose.model.attributes import Hook
 from sampan.compose.model.labels import DEPENDENCIES, parse_dependencies
 from sampan.compose.model.model import Project
 from sampan.compose.plan.observe import ObservedContainer
 from sampan.compose.plan.ordering import dependencies
-from sampan.errors import SampanError
 
 Act = Callable[[ObservedContainer], None]
 
@@ -60,7 +61,7 @@ def in_order(
             for service in reached.get(container.service, ())
             for identity in by_service.get(service, ())
         }
-        steps.append(Step(container.id, _call(act, container), frozenset(after)))
+        steps.append(Step(container.id, partial(act, container), frozenset(after)))
     run_steps(steps, limit)
 
 
@@ -77,10 +78,6 @@ def _closure(direct: Mapping[str, set[str]]) -> dict[str, set[str]]:
                 pending += direct.get(other, ())
         found[service] = seen
     return found
-
-
-def _call(act: Act, container: ObservedContainer) -> Callable[[], None]:
-    return lambda: act(container)
 
 
 class Lifecycle:
@@ -109,62 +106,37 @@ class Lifecycle:
         hooks: Sequence[Hook] = getattr(service, kind) if service else ()
         return hooks
 
-    def _do(self, container: ObservedContainer, words: tuple[str, str], act: Act) -> None:
-        reporter = Reporter(self._progress, container_subject(container.name))
-        reporter.working(words[0])
-        try:
-            act(container)
-        except SampanError as error:
-            reporter.failed(f"Error while {words[0]}", error.message)
-            raise
-        reporter.done(words[1])
+    def _report(
+        self, container: ObservedContainer, begun: str, done: str
+    ) -> AbstractContextManager[None]:
+        subject = container_subject(container.name)
+        return report_step(self._progress, subject, begun, done, failed=f"Error while {begun}")
 
     def stop(self, container: ObservedContainer) -> None:
         hooks = self._hooks(container, "pre_stop")
-        self._do(
-            container,
-            ("Stopping", "Stopped"),
-            lambda found: stop(self._api, found, hooks, self._timeout_s, self._heard),
-        )
-
-    def start(self, container: ObservedContainer) -> None:
-        def act(found: ObservedContainer) -> None:
-            self._api.start_container(found.id)
-            run_hooks(self._api, found.service, found.id, self._hooks(found, "post_start"))
-
-        self._do(container, ("Starting", "Started"), act)
+        with self._report(container, "Stopping", "Stopped"):
+            stop(self._api, container, hooks, self._timeout_s, self._heard)
 
     def restart(self, container: ObservedContainer) -> None:
-        def act(found: ObservedContainer) -> None:
-            if found.running:
-                run_hooks(self._api, found.service, found.id, self._hooks(found, "pre_stop"))
-            self._api.restart_container(found.id, self._timeout_s)
-            run_hooks(self._api, found.service, found.id, self._hooks(found, "post_start"))
-
-        self._do(container, ("Restarting", "Started"), act)
+        run = partial(run_hooks, self._api, container.service, container.id)
+        with self._report(container, "Restarting", "Started"):
+            if container.running:
+                run(self._hooks(container, "pre_stop"))
+            self._api.restart_container(container.id, self._timeout_s)
+            run(self._hooks(container, "post_start"))
 
     def kill(self, container: ObservedContainer, signal: str) -> None:
-        self._do(
-            container,
-            ("Killing", "Killed"),
-            lambda found: self._api.kill_container(found.id, signal),
-        )
+        with self._report(container, "Killing", "Killed"):
+            self._api.kill_container(container.id, signal)
 
     def pause(self, container: ObservedContainer) -> None:
-        self._do(
-            container, ("Pausing", "Paused"), lambda found: self._api.pause_container(found.id)
-        )
+        with self._report(container, "Pausing", "Paused"):
+            self._api.pause_container(container.id)
 
     def unpause(self, container: ObservedContainer) -> None:
-        self._do(
-            container,
-            ("Unpausing", "Unpaused"),
-            lambda found: self._api.unpause_container(found.id),
-        )
+        with self._report(container, "Unpausing", "Unpaused"):
+            self._api.unpause_container(container.id)
 
     def remove(self, container: ObservedContainer, *, volumes: bool = False) -> None:
-        self._do(
-            container,
-            ("Removing", "Removed"),
-            lambda found: self._api.remove_container(found.id, volumes=volumes, force=True),
-        )
+        with self._report(container, "Removing", "Removed"):
+            self._api.remove_container(container.id, volumes=volumes, force=True)

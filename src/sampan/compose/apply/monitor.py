@@ -5,11 +5,10 @@ with a status. The stream is opened by `listen`, before anything is started, so 
 missed. `ends_for_good` tells an end from a restart by policy.
 """
 
-from collections.abc import Callable
 from queue import Empty, SimpleQueue
 from threading import Thread
 
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 from sampan.client.exchange import Response
 from sampan.compose.api import EngineApi, Json
 from sampan.compose.model.labels import ONEOFF, PROJECT, SERVICE
@@ -60,20 +59,16 @@ class Monitor:
         self.queue: SimpleQueue[Happening] = SimpleQueue()
         self._response: Response | None = None
 
-    def listen(self, after: Callable[[Happening], None] | None = None) -> None:
-        """Opens the stream; from now on nothing is missed. `after` sees each one first."""
+    def listen(self) -> None:
+        """Open the event stream and read it in a thread; no later event is missed."""
         filters = {"type": ["container"], "label": [f"{PROJECT}={self._project}"]}
-        response = self._api.events([("filters", filters_text(filters))])
-        self._response = response
-        Thread(target=self._read, args=(response, after), daemon=True).start()
+        self._response = self._api.events(encode_filters(filters))
+        Thread(target=self._read, args=(self._response,), daemon=True).start()
 
-    def _read(self, response: Response, after: Callable[[Happening], None] | None) -> None:
+    def _read(self, response: Response) -> None:
         try:
-            for event in self._api.objects(response):
-                found = happening_of(event)
-                if found is not None:
-                    if after is not None:
-                        after(found)
+            for event in self._api.client.objects(response):
+                if (found := happening_of(event)) is not None:
                     self.queue.put(found)
         except SampanError as error:
             self.queue.put(Happening(kind=FAILED, failure=error))

@@ -11,11 +11,11 @@ from typing import Any
 
 from sampan.compose.apply.surroundings import Surroundings
 from sampan.compose.apply.translate import Json, create_body
+from sampan.compose.load.canonical import parse_ports
 from sampan.compose.load.decode import decode
 from sampan.compose.load.shellwords import split
 from sampan.compose.model.attributes import Port, VolumeMount
 from sampan.compose.model.model import Project, Service
-from sampan.compose.model.port_spec import parse_ports
 from sampan.compose.model.volume_spec import parse_volume
 from sampan.lib.records import Record, replace
 

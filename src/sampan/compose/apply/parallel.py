@@ -6,6 +6,7 @@ for, and the failure is raised.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from queue import SimpleQueue
 from threading import Thread
 from typing import TypeVar
@@ -30,13 +31,10 @@ def gather(calls: Sequence[Callable[[], T]], limit: int = UNLIMITED) -> list[T]:
         return [calls[0]()]
     results: dict[int, T] = {}
 
-    def storing(index: int, call: Callable[[], T]) -> Callable[[], None]:
-        def run() -> None:
-            results[index] = call()
+    def run(index: int) -> None:
+        results[index] = calls[index]()
 
-        return run
-
-    run_steps([Step(str(i), storing(i, call)) for i, call in enumerate(calls)], limit)
+    run_steps([Step(str(index), partial(run, index)) for index in range(len(calls))], limit)
     return [results[index] for index in range(len(calls))]
 
 

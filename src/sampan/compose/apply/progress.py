@@ -4,9 +4,12 @@ The words are Docker Compose's (`Container x-web-1  Started`): scripts look for 
 events, and how, is the command line's affair.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from enum import StrEnum
 from typing import Protocol
 
+from sampan.errors import SampanError
 from sampan.lib.records import Record
 
 
@@ -60,11 +63,19 @@ class Reporter:
         self._progress.report(Event(self._subject, text, phase, detail, self._near))
 
 
-class Silent:
-    """Shows nothing."""
-
-    def report(self, event: Event) -> None:
-        """Events go nowhere."""
+@contextmanager
+def report_step(
+    progress: Progress, subject: str, begun: str, done: str, *, failed: str = "Error"
+) -> Iterator[None]:
+    """Report `begun`, then `done` after the block, or `failed` if it raises a SampanError."""
+    reporter = Reporter(progress, subject)
+    reporter.working(begun)
+    try:
+        yield
+    except SampanError as error:
+        reporter.failed(failed, error.message)
+        raise
+    reporter.done(done)
 
 
 def container_subject(name: str) -> str:

@@ -11,6 +11,7 @@ have handled is reported, so that nothing is lost silently, keys of tomorrow inc
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from sampan.compose.model.encode import to_json, to_yaml
 from sampan.compose.model.model import Project, Service
 from sampan.lib.records import Record, defaults
 
@@ -103,3 +104,24 @@ def filled(tree: Mapping[str, Any]) -> dict[str, Any]:
         for key, value in tree.items()
         if value is not None and not (isinstance(value, str | list | dict) and not value)
     }
+
+
+def comments(report: Report) -> str:
+    return "".join(f"# {line}\n" for line in report.lines())
+
+
+def documents(manifests: list[dict[str, Any]], report: Report) -> str:
+    """All in one, to be applied as it is."""
+    return comments(report) + "---\n".join(to_yaml(each) for each in manifests)
+
+
+def files(manifests: list[dict[str, Any]]) -> dict[str, str]:
+    """By name: `web-deployment.yaml`."""
+    return {
+        f"{each['metadata']['name']}-{each['kind'].lower()}.yaml": to_yaml(each)
+        for each in manifests
+    }
+
+
+def task_definition(definition: dict[str, Any]) -> str:
+    return to_json(definition) + "\n"

@@ -12,12 +12,13 @@ from typing import Any
 
 from sampan.compose.load.failures import BadKey, Path
 from sampan.compose.load.rules import Rules, children, go_text
-from sampan.compose.model.port_spec import BadPort, parse_ports
 from sampan.compose.model.volume_spec import BadVolume, parse_volume
+from sampan.lib.portspec import BadPort, parse_published
 
 MAX_PORTS = 32_768  # of a file, ranges counted port by port: each one costs time and memory
 
 Step = Callable[[Any, Path, "Canonical"], Any]
+__all__ = ["BadPort", "parse_ports"]
 
 
 class Canonical:
@@ -256,3 +257,18 @@ _DEFAULTS: Rules[Callable[[dict[str, Any]], None]] = Rules(
         "services.*.gpus.*": _default_device,
     }
 )
+
+
+def parse_ports(spec: str) -> list[dict[str, Any]]:
+    """The long syntax of `spec`, in the order of the container ports' text; raises BadPort."""
+    found = []
+    for each in parse_published(spec):
+        port: dict[str, Any] = {
+            "mode": "ingress",
+            "target": each.target,
+            "protocol": each.protocol,
+        }
+        port |= {"published": each.host} if each.host else {}
+        port |= {"host_ip": each.address} if each.address else {}
+        found.append(port)
+    return sorted(found, key=lambda port: f"{port['target']}/{port['protocol']}")

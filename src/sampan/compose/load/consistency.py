@@ -26,36 +26,26 @@ def check_project(project: Project) -> None:
 
 
 def _faults(project: Project, service: Service) -> Iterator[tuple[str, str]]:
+    """Yield the key and the message of each fault of the service."""
     name = service.name
     if service.build is None and not service.image and service.provider is None:
-        yield (
-            "image",
-            f'service "{name}" has neither an image nor a build context specified: {_INVALID}',
-        )
+        text = f'service "{name}" has neither an image nor a build context specified'
+        yield "image", f"{text}: {_INVALID}"
     yield from _build_faults(project, service)
     if service.network_mode and service.networks:
-        yield (
-            "network_mode",
-            f"service {name} declares mutually exclusive `network_mode` and `networks`: {_INVALID}",
-        )
+        text = f"service {name} declares mutually exclusive `network_mode` and `networks`"
+        yield "network_mode", f"{text}: {_INVALID}"
     yield from _reference_faults(project, service)
     yield from _limit_faults(service)
     yield from _count_faults(service)
     test = service.healthcheck.test if service.healthcheck else ()
     if test and test[0] not in _TESTS:
-        yield (
-            "healthcheck.test",
-            'healthcheck.test must start either by "CMD", "CMD-SHELL" or "NONE"',
-        )
+        text = 'healthcheck.test must start either by "CMD", "CMD-SHELL" or "NONE"'
+        yield "healthcheck.test", text
     for rule in service.develop.watch if service.develop else ():
         if not rule.target and rule.action not in _WITHOUT_TARGET:
-            yield (
-                "develop.watch",
-                (
-                    f"services.{name}.develop.watch: target is required for non-rebuild actions: "
-                    f"{_INVALID}"
-                ),
-            )
+            text = f"services.{name}.develop.watch: target is required for non-rebuild actions"
+            yield "develop.watch", f"{text}: {_INVALID}"
     yield from _mount_faults(service)
 
 
@@ -63,45 +53,24 @@ def _build_faults(project: Project, service: Service) -> Iterator[tuple[str, str
     build = service.build
     if build is None:
         return
+    who = f'service "{service.name}"'
     if build.dockerfile_inline and build.dockerfile:
-        yield (
-            "build.dockerfile",
-            (
-                f'service "{service.name}" declares mutualy exclusive dockerfile and '
-                f"dockerfile_inline: {_INVALID}"
-            ),
-        )
+        text = f"{who} declares mutualy exclusive dockerfile and dockerfile_inline: {_INVALID}"
+        yield "build.dockerfile", text
     for context, place in build.additional_contexts.items():
         target = place.removeprefix("service:")
-        if target == place:
-            continue
         known = project.services.get(target)
-        if known is None or known.build is None:
+        if target != place and (known is None or known.build is None):
             kind = "unknown" if known is None else "non-buildable"
-            yield (
-                "build.additional_contexts",
-                (
-                    f'service "{service.name}" declares {kind} service "{target}" as additional '
-                    f"contexts {context}"
-                ),
-            )
+            text = f'{who} declares {kind} service "{target}" as additional contexts {context}'
+            yield "build.additional_contexts", text
     if build.platforms and service.platform and service.platform not in build.platforms:
-        yield (
-            "build.platforms",
-            (
-                f'service.build.platforms MUST include service.platform "{service.platform}": '
-                f"{_INVALID}"
-            ),
-        )
+        text = f'service.build.platforms MUST include service.platform "{service.platform}"'
+        yield "build.platforms", f"{text}: {_INVALID}"
     for secret in build.secrets:
         if secret.source not in project.secrets:
-            yield (
-                "build.secrets",
-                (
-                    f'service "{service.name}" refers to undefined build secret {secret.source}: '
-                    f"{_INVALID}"
-                ),
-            )
+            text = f"{who} refers to undefined build secret {secret.source}: {_INVALID}"
+            yield "build.secrets", text
 
 
 def _reference_faults(project: Project, service: Service) -> Iterator[tuple[str, str]]:
@@ -109,27 +78,16 @@ def _reference_faults(project: Project, service: Service) -> Iterator[tuple[str,
     for other, dependency in service.depends_on.items():
         if other in project.services:
             continue
-        if other in project.disabled_services:
-            if dependency.required:
-                profiles = " ".join(project.disabled_services[other].profiles)
-                yield (
-                    "depends_on",
-                    (
-                        f'service "{other}" is required by "{name}" but is disabled. '
-                        f"Can be enabled by profiles [{profiles}]"
-                    ),
-                )
-            continue
-        yield (
-            "depends_on",
-            f'service "{name}" depends on undefined service "{other}": {_INVALID}',
-        )
+        if other not in project.disabled_services:
+            text = f'service "{name}" depends on undefined service "{other}": {_INVALID}'
+            yield "depends_on", text
+        elif dependency.required:
+            profiles = " ".join(project.disabled_services[other].profiles)
+            text = f'service "{other}" is required by "{name}" but is disabled.'
+            yield "depends_on", f"{text} Can be enabled by profiles [{profiles}]"
     shared = service.network_mode.removeprefix("service:")
     if shared != service.network_mode and shared not in project.services:
-        yield (
-            "network_mode",
-            f"service \"{shared}\" not found for network_mode 'service:{shared}'",
-        )
+        yield "network_mode", f"service \"{shared}\" not found for network_mode 'service:{shared}'"
     named = [mount.source for mount in service.volumes if mount.type == "volume" and mount.source]
     for kind, used, known in (
         ("network", service.networks, project.networks),
@@ -140,10 +98,7 @@ def _reference_faults(project: Project, service: Service) -> Iterator[tuple[str,
     ):
         for key in used:
             if key not in known:
-                yield (
-                    f"{kind}s",
-                    f'service "{name}" refers to undefined {kind} {key}: {_INVALID}',
-                )
+                yield f"{kind}s", f'service "{name}" refers to undefined {kind} {key}: {_INVALID}'
 
 
 def _limit_faults(service: Service) -> Iterator[tuple[str, str]]:
@@ -164,38 +119,23 @@ def _limit_faults(service: Service) -> Iterator[tuple[str, str]]:
         ("pids_limit", service.pids_limit, "limits.pids", limits and limits.pids),
     ):
         if old and there is not None and there != old:
-            yield (
-                key,
-                (
-                    f"services.{service.name}: can't set distinct values on '{key}' and "
-                    f"'deploy.resources.{deep}': {_INVALID}"
-                ),
-            )
+            text = f"can't set distinct values on '{key}' and 'deploy.resources.{deep}'"
+            yield key, f"services.{service.name}: {text}: {_INVALID}"
 
 
 def _count_faults(service: Service) -> Iterator[tuple[str, str]]:
     name = service.name
     replicas = service.deploy.replicas if service.deploy else None
     if service.scale is not None and replicas is not None and service.scale != replicas:
-        yield (
-            "scale",
-            (
-                f"services.{name}: can't set distinct values on 'scale' and 'deploy.replicas': "
-                f"{_INVALID}"
-            ),
-        )
+        text = "can't set distinct values on 'scale' and 'deploy.replicas'"
+        yield "scale", f"services.{name}: {text}: {_INVALID}"
     for key, count in (("scale", service.scale), ("deploy.replicas", replicas)):
         if count is not None and count < 0:
             yield key, f"services.{name}.{key}: must be greater than or equal to 0"
     if service.replicas > 1 and service.container_name:
         key = "deploy.replicas" if service.scale is None else "scale"
-        yield (
-            key,
-            (
-                f"services.{key}: can't set container_name and {name} as container name must be "
-                f"unique: {_INVALID}"
-            ),
-        )
+        text = f"can't set container_name and {name} as container name must be unique"
+        yield key, f"services.{key}: {text}: {_INVALID}"
 
 
 def _mount_faults(service: Service) -> Iterator[tuple[str, str]]:

@@ -191,11 +191,7 @@ def _by_name(entry: Any, path: Path) -> Hashable:
 
 def _by_target(entry: Any, path: Path) -> Hashable:
     if isinstance(entry, dict):
-        if not isinstance(entry.get("target"), str):
-            raise BadKey(
-                path, f"service volume {'.'.join(path)} is missing a mount target", whole=True
-            )
-        return str(entry["target"])
+        return _get_target(entry, path, "volume")
     try:
         return str(parse_volume(entry)["target"]) if isinstance(entry, str) else ""
     except BadVolume as error:
@@ -204,13 +200,15 @@ def _by_target(entry: Any, path: Path) -> Hashable:
 
 def _by_device(entry: Any, path: Path) -> Hashable:
     if isinstance(entry, dict):
-        if not isinstance(entry.get("target"), str):
-            raise BadKey(
-                path, f"service device {'.'.join(path)} is missing a mount target", whole=True
-            )
-        return str(entry["target"])
+        return _get_target(entry, path, "device")
     parts = entry.split(":") if isinstance(entry, str) else [""]
     return str(parts[0] if len(parts) == 1 else parts[1])
+
+
+def _get_target(entry: dict[str, Any], path: Path, kind: str) -> str:
+    if not isinstance(entry.get("target"), str):
+        raise BadKey(path, f"service {kind} {'.'.join(path)} is missing a mount target", whole=True)
+    return str(entry["target"])
 
 
 def _by_text(entry: Any, path: Path) -> Hashable:

@@ -5,7 +5,8 @@ A dry run does the same without applying: its plan of containers takes images as
 """
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from functools import partial
 from typing import Protocol
 
 from sampan.compose.api import EngineApi
@@ -79,7 +80,7 @@ class Convergence:
         images = plan_images(self._project, observed.images, self._choice())
         return Foreseen(tuple(images), plan_up(self._project, observed, self._wanted.plan))
 
-    def plan(self) -> tuple[Observed, Plan]:
+    def plan(self) -> tuple[Apply, Plan]:
         """Gets the images and plans the rest."""
         observed = self._observe()
         actions = plan_images(self._project, observed.images, self._choice())
@@ -87,7 +88,8 @@ class Convergence:
             self._prepare(actions)
             known = observe_images(self._api, [action.name for action in actions])
             observed = replace(observed, images={**observed.images, **known})
-        return observed, plan_up(self._project, observed, self._wanted.plan)
+        apply = Apply(self._api, self._project, observed, self._progress, self._wanted.apply)
+        return apply, plan_up(self._project, observed, self._wanted.plan)
 
     def _prepare(self, actions: Sequence[Action]) -> None:
         pulls = [action for action in actions if action.kind is Kind.PULL]
@@ -102,7 +104,7 @@ class Convergence:
                 failed.add(action.name)
 
         if pulls:
-            gather([_bound(pull, action) for action in pulls], self._wanted.apply.parallel)
+            gather([partial(pull, action) for action in pulls], self._wanted.apply.parallel)
         builds = [
             self._project.services[action.key]
             for action in actions
@@ -110,14 +112,6 @@ class Convergence:
         ]
         if builds:
             self._images.build(builds)
-
-    def applying(self, observed: Observed) -> Apply:
-        """What carries the plan out; its `containers` tell what there is then."""
-        return Apply(self._api, self._project, observed, self._progress, self._wanted.apply)
-
-
-def _bound(act: Callable[[Action], None], action: Action) -> Callable[[], None]:
-    return lambda: act(action)
 
 
 def wait_running(
@@ -131,7 +125,7 @@ def wait_running(
     waiting = Waiting(api, progress, timeout_s)
     gather(
         [
-            _waiter(waiting, members.get(name, []), final_condition(project, name))
+            partial(waiting.until, members.get(name, []), final_condition(project, name))
             for name in project.services
         ]
     )
@@ -143,7 +137,3 @@ def final_condition(project: Project, name: str) -> str:
         if how is not None and how.condition == COMPLETED:
             return COMPLETED
     return RUNNING_OR_HEALTHY
-
-
-def _waiter(waiting: Waiting, members: Sequence[Member], condition: str) -> Callable[[], None]:
-    return lambda: waiting.until(members, condition)

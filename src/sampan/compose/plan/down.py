@@ -6,6 +6,7 @@ volumes always. Something still used by others stays, which is reported and no f
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 
 from sampan.client.errors import EngineError
 from sampan.compose.api import EngineApi, Json
@@ -163,29 +164,25 @@ class Down:
             Subject.IMAGE: ("Image", self._api.remove_image),
         }
         rest: Sequence[Action] = [a for a in plan.actions if a.container is None]
-        gather([self._removal(removals[a.subject], a.name) for a in rest], limit)
+        gather([partial(self._remove, *removals[a.subject], a.name) for a in rest], limit)
 
     def _remove_container(self, container: ObservedContainer) -> None:
         self._verbs.stop(container)
         self._verbs.remove(container, volumes=self._options.volumes)
 
-    def _removal(self, how: tuple[str, Callable[[str], None]], name: str) -> Callable[[], None]:
-        kind, remove = how
-
-        def run() -> None:
-            reporter = Reporter(self._progress, f"{kind} {name}")
-            reporter.working("Removing")
-            try:
-                remove(name)
-            except EngineError as error:
-                if error.status == 404:
-                    reporter.warning("Warning: No resource found to remove")
-                    return
-                if error.status not in {CONFLICT, FORBIDDEN}:
-                    reporter.failed(detail=error.message)
-                    raise
+    def _remove(self, kind: str, remove: Callable[[str], None], name: str) -> None:
+        """Remove a network, volume or image; only warn if it is missing or still in use."""
+        reporter = Reporter(self._progress, f"{kind} {name}")
+        reporter.working("Removing")
+        try:
+            remove(name)
+        except EngineError as error:
+            if error.status == 404:
+                reporter.warning("Warning: No resource found to remove")
+            elif error.status in {CONFLICT, FORBIDDEN}:
                 reporter.warning("Resource is still in use")
-                return
+            else:
+                reporter.failed(detail=error.message)
+                raise
+        else:
             reporter.done("Removed")
-
-        return run

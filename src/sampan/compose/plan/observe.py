@@ -7,6 +7,8 @@ Nothing here changes anything, and nothing here decides anything.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any
 
 from sampan.compose.api import EngineApi, Json
 from sampan.compose.apply.parallel import gather
@@ -155,7 +157,7 @@ def image_of(found: Json) -> ObservedImage:
 def observe_images(api: EngineApi, references: Iterable[str]) -> dict[str, ObservedImage]:
     """Those that exist, by reference."""
     wanted = list(dict.fromkeys(references))
-    found = gather([_finding(api, reference) for reference in wanted])
+    found = gather([partial(api.find_image, reference) for reference in wanted])
     return {
         reference: image_of(image)
         for reference, image in zip(wanted, found, strict=True)
@@ -163,36 +165,18 @@ def observe_images(api: EngineApi, references: Iterable[str]) -> dict[str, Obser
     }
 
 
-def _finding(api: EngineApi, reference: str) -> Callable[[], Json | None]:
-    return lambda: api.find_image(reference)
-
-
 def observe(api: EngineApi, project: Project, images: Sequence[str]) -> Observed:
-    """Everything that a plan for the project needs, asked for side by side."""
-    networks = [network.name for network in project.networks.values()]
-    volumes = [volume.name for volume in project.volumes.values()]
-    found_networks: list[Json | None] = []
-    found_volumes: list[Json | None] = []
-
-    def ask_networks() -> None:
-        found_networks.extend(api.find_network(name) for name in networks)
-
-    def ask_volumes() -> None:
-        found_volumes.extend(api.find_volume(name) for name in volumes)
-
-    containers: list[ObservedContainer] = []
-    known_images: dict[str, ObservedImage] = {}
-    gather(
-        [
-            ask_networks,
-            ask_volumes,
-            lambda: containers.extend(list_containers(api, project.name, oneoff=True)),
-            lambda: known_images.update(observe_images(api, images)),
-        ]
-    )
+    """Ask the engine, side by side, for everything that a plan for the project depends on."""
+    requests: list[Callable[[], Any]] = [
+        lambda: [api.find_network(network.name) for network in project.networks.values()],
+        lambda: [api.find_volume(volume.name) for volume in project.volumes.values()],
+        lambda: list_containers(api, project.name, oneoff=True),
+        lambda: observe_images(api, images),
+    ]
+    networks, volumes, containers, known_images = gather(requests)
     return Observed(
-        containers=tuple(containers),
-        networks={item["Name"]: network_of(item) for item in found_networks if item},
-        volumes={item["Name"]: volume_of(item) for item in found_volumes if item},
+        containers=containers,
+        networks={item["Name"]: network_of(item) for item in networks if item},
+        volumes={item["Name"]: volume_of(item) for item in volumes if item},
         images=known_images,
     )

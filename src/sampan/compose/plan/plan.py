@@ -203,15 +203,7 @@ class _Maker:
         self._kept.setdefault(service.name, []).append(kept)
 
     def _act(self, kind: Kind, name: str, reason: str, container: ObservedContainer) -> Action:
-        action = Action(
-            kind=kind,
-            subject=Subject.CONTAINER,
-            name=name,
-            reason=reason,
-            key=container.service,
-            number=container.number,
-            container=container,
-        )
+        action = replace(_remove(container, reason), kind=kind, name=name, number=container.number)
         self.actions.append(action)
         return action
 
@@ -308,15 +300,8 @@ class _Maker:
             for other in dependencies(self._project.services[name]):
                 after |= ids(found.get(other, ()))
             found[name] = [
-                Action(
-                    kind=Kind.START,
-                    subject=Subject.CONTAINER,
-                    name=action.name,
-                    reason=self._why_start(action),
-                    key=name,
-                    number=action.number,
-                    container=action.container,
-                    after=frozenset(after),
+                replace(
+                    action, kind=Kind.START, reason=self._why_start(action), after=frozenset(after)
                 )
                 for action in by_service.get(name, ())
             ]

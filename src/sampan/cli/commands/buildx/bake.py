@@ -20,7 +20,6 @@ from sampan.cli.building.sources import REMOTE
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON, check_builder
 from sampan.cli.flags import Flag, parse
-from sampan.cli.prompt import confirmed
 from sampan.errors import Unsupported
 from sampan.lib.jsontext import decode, encode_indented
 from sampan.lib.textfile import NotText, decode_text
@@ -121,7 +120,7 @@ def _check_privileges(
     needed = (each for target in targets.values() for each in list_privileges(target))
     if missing := list_missing(needed, granted):
         text = f"additional privileges requested: pass {' '.join(missing)} to grant them"
-        if not (sys.stdin.isatty() and confirmed(context, text)):
+        if not (sys.stdin.isatty() and context.confirm(text)):
             raise Exit(1, f"ERROR: {text}")
 
 

@@ -81,7 +81,6 @@ def _print(
 BUILD = Verb(
     run,
     "[OPTIONS] [SERVICE...]",
-    "Build or rebuild services",
     flags=(
         Flag("build-arg", "", "stringArray", "Set build-time variables for services"),
         Flag("builder", "", "string", 'Set builder to use: there is one, "default"'),

@@ -7,10 +7,12 @@ be loaded again. `--no-interpolate` prints the tree before it becomes records, v
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
+from sampan.client.exchange import quote
 from sampan.compose.apply.translate import image_name
 from sampan.compose.load.consistency import check_names
 from sampan.compose.load.interpolate import variables
@@ -20,14 +22,15 @@ from sampan.compose.model.encode import to_json, to_yaml
 from sampan.compose.model.hashes import service_hash
 from sampan.compose.model.render import project_json, project_yaml
 from sampan.compose.plan.ordering import order
+from sampan.lib.jsontext import decode
 from sampan.lib.records import replace
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
-    from typing import Any
 
     from sampan.cli.commands.compose.context import ComposeContext
+    from sampan.cli.context import Context
     from sampan.cli.flags import Flags
     from sampan.compose.load.load import LoadOptions
     from sampan.compose.model.model import Project
@@ -93,8 +96,6 @@ def _canonical(context: ComposeContext, flags: Flags, names: list[str], kind: st
     project = _consistent(context, flags, names)
     only = flags.on("lock-image-digests")
     if only or flags.on("resolve-image-digests"):
-        from sampan.cli.commands.compose.digests import pinned
-
         project = pinned(project, context.cli)
     found = project_json(project) if kind == "json" else project_yaml(project)
     if only:
@@ -114,8 +115,6 @@ def _tree(context: ComposeContext, flags: Flags, names: list[str], kind: str) ->
         context.warn(warning)
     tree = loaded.tree
     if flags.on("lock-image-digests") or flags.on("resolve-image-digests"):
-        from sampan.cli.commands.compose.digests import pinned_tree
-
         tree = pinned_tree(tree, context.cli)
     if flags.on("lock-image-digests"):
         services = tree.get("services") or {}
@@ -233,7 +232,6 @@ _LISTS: dict[str, Callable[[ComposeContext, Flags, list[str]], None]] = {
 CONFIG = Verb(
     run,
     "[OPTIONS] [SERVICE...]",
-    "Parse, resolve and render compose file in canonical format",
     flags=(
         Flag("environment", "", "bool", "Print environment used for interpolation."),
         Flag("format", "", "string", "Format the output. Values: [yaml | json]"),
@@ -261,3 +259,41 @@ CONFIG = Verb(
         Flag("volumes", "", "bool", "Print the volume names, one per line."),
     ),
 )
+
+
+def pinned(project: Project, context: Context) -> Project:
+    """The project with every service's image by digest. Raises EngineError."""
+    services = {
+        name: replace(service, image=pin(service.image, context)) if service.image else service
+        for name, service in project.services.items()
+    }
+    return replace(project, services=services)
+
+
+def pinned_tree(tree: dict[str, Any], context: Context) -> dict[str, Any]:
+    """The same for a tree that hasn't become records."""
+    services = {
+        name: {**service, "image": pin(service["image"], context)}
+        if service and service.get("image")
+        else service
+        for name, service in (tree.get("services") or {}).items()
+    }
+    return {**tree, "services": services}
+
+
+def pin(image: str, context: Context) -> str:
+    """The canonical name with tag and digest. Raises EngineError."""
+    from sampan.cli.credentials import auth_header
+    from sampan.oci.digest import parse_digest
+    from sampan.oci.reference import parse_reference
+
+    reference = parse_reference(image).with_default_tag()
+    if reference.digest is not None:
+        return f"{reference.name}@{reference.digest}"  # a tag beside a digest says nothing
+    response = context.client.call(
+        "GET",
+        f"/distribution/{quote(str(reference))}/json",
+        headers={"X-Registry-Auth": auth_header(context, reference.name)},
+    )
+    digest = decode(response.read().decode())["Descriptor"]["digest"]
+    return str(reference.with_digest(parse_digest(digest)))

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
-from sampan.cli.flags import Flag
-from sampan.compose.apply.apply import ApplyOptions
+from sampan.cli.flags import Flag, Flags
+from sampan.compose.apply.apply import Apply, ApplyOptions
 from sampan.compose.load.consistency import check_names
 from sampan.compose.plan.convergence import Convergence, Wanted
 from sampan.compose.plan.images import ImageChoice
@@ -114,32 +114,46 @@ def scaled_project(
     return scaled(context.project(names, needed=needed), counts(flags.items("scale")))
 
 
-def convergence(
-    context: ComposeContext,
-    project: Project,
-    display: Display,
-    choices: Wanted,
-    *,
-    quiet_pull: bool = False,
-    quiet_build: bool = False,
+def _make_convergence(
+    context: ComposeContext, project: Project, display: Display, choices: Wanted, flags: Flags
 ) -> Convergence:
     from sampan.cli.commands.compose.imaging import CliImages
 
     check_names(project)
-    images = CliImages(context, project, display, quiet=quiet_pull, quiet_build=quiet_build)
+    quiet, quiet_build = (flags.on("quiet") or flags.on(f"quiet-{of}") for of in ("pull", "build"))
+    images = CliImages(context, project, display, quiet=quiet, quiet_build=quiet_build)
     return Convergence(context.api, project, display, images, choices)
 
 
-def show_foreseen(context: ComposeContext, converging: Convergence) -> int:
-    """A dry run: the plan, and 0 when there is nothing to do, else 2."""
-    foreseen = converging.foresee()
+def prepare_plan(
+    context: ComposeContext, project: Project, display: Display, choices: Wanted, flags: Flags
+) -> tuple[Apply, Plan]:
+    """Pull and build the images, then return the plan and its runner; print the plan's warnings."""
+    apply, plan = _make_convergence(context, project, display, choices, flags).plan()
+    _print_warnings(context, plan)
+    return apply, plan
+
+
+def converge(
+    context: ComposeContext, project: Project, display: Display, choices: Wanted, flags: Flags
+) -> Apply:
+    """Bring the project to the wanted state; return the runner, which knows its containers."""
+    apply, plan = prepare_plan(context, project, display, choices, flags)
+    apply.run(plan)
+    return apply
+
+
+def show_foreseen(context: ComposeContext, project: Project, choices: Wanted) -> int:
+    """Print the plan without changing anything; return 0 if there is nothing to do, else 2."""
+    with context.display() as display:
+        foreseen = _make_convergence(context, project, display, choices, Flags(())).foresee()
     for action in (*foreseen.images, *foreseen.plan.actions):
         context.say(f"{action.kind:<8} {action.subject:<9} {action.name}: {action.reason}")
-    warn_of(context, foreseen.plan)
+    _print_warnings(context, foreseen.plan)
     return CHANGES_STATUS if foreseen.images or foreseen.plan.changes else 0
 
 
-def warn_of(context: ComposeContext, plan: Plan) -> None:
+def _print_warnings(context: ComposeContext, plan: Plan) -> None:
     """The plan's warnings, and containers that no service wants."""
     for warning in plan.warnings:
         context.warn(warning)

@@ -44,7 +44,6 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
 DOWN = Verb(
     run,
     "[OPTIONS] [SERVICES]",
-    "Stop and remove containers, networks",
     flags=(
         Flag("remove-orphans", "", "bool", "Remove containers for services not in the file"),
         Flag(

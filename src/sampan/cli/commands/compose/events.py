@@ -8,7 +8,7 @@ import time
 from sampan.cli.commands.compose.selecting import check_services
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 from sampan.compose.model.labels import ONEOFF, PROJECT, SERVICE
 from sampan.lib.jsontext import encode
 
@@ -69,12 +69,12 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
 
     check_services(context, names)
     filters = {"label": [f"{PROJECT}={context.project_name()}"], "type": ["container"]}
-    query = [("filters", filters_text(filters))]
+    query = encode_filters(filters)
     query += [
         (name, moment_text(flags.text(name))) for name in ("since", "until") if flags.text(name)
     ]
     response = context.api.events(query)
-    for event in context.api.objects(response):
+    for event in context.cli.client.objects(response):
         if _wanted(event, names):
             context.cli.out((_json(event) if flags.on("json") else _line(event)) + "\n")
             sys.stdout.flush()
@@ -84,7 +84,6 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
 EVENTS = Verb(
     run,
     "[OPTIONS] [SERVICE...]",
-    "Receive real time events from containers",
     flags=(
         Flag("json", "", "bool", "Output events as a stream of json objects"),
         Flag("since", "", "string", "Show all events created since timestamp"),

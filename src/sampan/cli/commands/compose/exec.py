@@ -52,7 +52,7 @@ def run(context: ComposeContext, flags: Flags, words: list[str]) -> int:
 
 
 def attach(context: ComposeContext, flags: Flags, words: list[str]) -> int:
-    from sampan.cli.waiting import ExitWait
+    from sampan.cli.attachment import ExitWait
 
     container = one_container(context, words[0], flags.number("index"))
     client = context.cli.client
@@ -82,7 +82,6 @@ INDEX = Flag("index", "", "int", "Index of the container if service has multiple
 EXEC = Verb(
     run,
     "[OPTIONS] SERVICE COMMAND [ARGS...]",
-    "Execute a command in a running container",
     flags=(
         Flag("detach", "d", "bool", "Detached mode: Run command in the background"),
         Flag("env", "e", "stringArray", "Set environment variables"),
@@ -101,7 +100,6 @@ EXEC = Verb(
 ATTACH = Verb(
     attach,
     "[OPTIONS] SERVICE",
-    "Attach local standard input, output, and error streams to a service's running container",
     flags=(
         Flag("detach-keys", "", "string", "Override the key sequence for detaching"),
         INDEX,

@@ -11,9 +11,11 @@ from __future__ import annotations
 import signal
 import sys
 from fnmatch import fnmatchcase
+from functools import partial
 from queue import Empty
 
-from sampan.cli.commands.compose.converging import convergence, warn_of
+from sampan.cli.commands.compose.converging import prepare_plan
+from sampan.compose.api import Query
 from sampan.compose.apply.lifecycle import Lifecycle, dependency_map, in_order
 from sampan.compose.apply.logs import STDERR, LogPrinter, copy_logs, logs_query, read_streams
 from sampan.compose.apply.monitor import ENDED, STARTED, Monitor, ends_for_good
@@ -93,17 +95,9 @@ class Foreground:
         previous = signal.signal(signal.SIGTERM, _interrupt)
         try:
             with self._context.display() as display:
-                converging = convergence(
-                    self._context,
-                    self._project,
-                    display,
-                    self._choices,
-                    quiet_pull=self._flags.on("quiet-pull"),
-                    quiet_build=self._flags.on("quiet-build"),
+                apply, plan = prepare_plan(
+                    self._context, self._project, display, self._choices, self._flags
                 )
-                observed, plan = converging.plan()
-                warn_of(self._context, plan)
-                apply = converging.applying(observed)
                 apply.run(_without(plan, Kind.START))
             self._follow(apply, plan)
         except KeyboardInterrupt:
@@ -163,14 +157,9 @@ class Foreground:
 
     def _follow_log(self, container: str, name: str, *, since: str) -> None:
         query = logs_query(follow=True, since=since, timestamps=self._flags.on("timestamps"))
-
-        def copy() -> None:
-            def sink(line: str) -> None:
-                self._printer.line(name, line)
-
-            copy_logs(self._context.api, container, query, sink)
-
-        self._readers[container] = Reader(copy)
+        self._readers[container] = start_reader(
+            self._context, self._printer, container, name, query
+        )
 
     def _begin_watch(self) -> Callable[[], object]:
         """Changes count from now on; what is returned reacts to them, from when containers run."""
@@ -333,6 +322,13 @@ class Reader:
 
     def join(self, timeout_s: float | None) -> None:
         self._thread.join(timeout_s)
+
+
+def start_reader(
+    context: ComposeContext, printer: LogPrinter, container: str, name: str, query: Query
+) -> Reader:
+    """Start a thread that prints the container's log, each line behind `name`."""
+    return Reader(partial(copy_logs, context.api, container, query, partial(printer.line, name)))
 
 
 def _received(hijacked: Hijacked) -> Iterator[bytes]:

@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 from sampan.compose.apply.progress import Reporter
-from sampan.errors import InvalidArgument, SampanError
+from sampan.errors import SampanError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
     from typing import Any
 
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.commands.compose.display import Display
+    from sampan.client.exchange import Response
     from sampan.compose.model.model import Project, Service
 
 
-class PullFailed(SampanError):
-    """The engine reported a failure inside the progress."""
+def read_progress(context: ComposeContext, response: Response) -> Iterator[dict[str, Any]]:
+    """Yield the messages of a pull or push. Raises SampanError for a failure among them."""
+    for message in context.cli.client.objects(response):
+        if "error" in message or "errorDetail" in message:
+            detail = message.get("errorDetail") or {}
+            raise SampanError(str(detail.get("message") or message.get("error")))
+        yield message
 
 
 class CliImages:
@@ -42,7 +48,7 @@ class CliImages:
         reporter = Reporter(self._display, service.name, near=True)
         reporter.working("Pulling")
         try:
-            self._pull(service, reference, reporter)
+            self._pull(service, reference)
         except SampanError as error:
             if service.build is not None:
                 reporter.warning("Warning", error.message)
@@ -51,34 +57,16 @@ class CliImages:
             raise
         reporter.done("Pulled")
 
-    def _pull(self, service: Service, reference: str, reporter: Reporter) -> None:
-        from sampan.cli.credentials import auth_header
-        from sampan.cli.references import BadReference, split
+    def _pull(self, service: Service, reference: str) -> None:
+        from sampan.cli.commands.images.pull import request_pull
+        from sampan.cli.references import split
 
-        try:
-            name, label = split(reference)
-        except BadReference as error:
-            raise InvalidArgument(str(error)) from error
-        query = [("fromImage", name), ("tag", label or "latest")]
-        if service.platform:
-            query.append(("platform", service.platform))
-        response = self._context.cli.client.call(
-            "POST",
-            "/images/create",
-            query=query,
-            headers={"X-Registry-Auth": auth_header(self._context.cli, name)},
-        )
-        for message in self._context.cli.client.objects(response):
-            self._show(message, reporter)
-
-    def _show(self, message: dict[str, Any], reporter: Reporter) -> None:
-        if "error" in message or "errorDetail" in message:
-            detail = message.get("errorDetail") or {}
-            raise PullFailed(str(detail.get("message") or message.get("error")))
-        layer = message.get("id")
-        if self._quiet or not layer or message.get("progressDetail"):
-            return
-        Reporter(self._display, str(layer), near=True).done(str(message.get("status", "")))
+        name, label = split(reference)
+        response = request_pull(self._context.cli, name, label or "latest", service.platform)
+        for message in read_progress(self._context, response):
+            if message.get("id") and not (self._quiet or message.get("progressDetail")):
+                reporter = Reporter(self._display, str(message["id"]), near=True)
+                reporter.done(str(message.get("status", "")))
 
     def build(self, services: Sequence[Service]) -> None:
         """Raises SampanError."""

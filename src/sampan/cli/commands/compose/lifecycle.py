@@ -229,11 +229,10 @@ def _confirmed(context: ComposeContext, message: str) -> bool:
     return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 
-STOP = Verb(stop, "[OPTIONS] [SERVICE...]", "Stop services", flags=(TIMEOUT,))
+STOP = Verb(stop, "[OPTIONS] [SERVICE...]", flags=(TIMEOUT,))
 START = Verb(
     start,
     "[OPTIONS] [SERVICE...]",
-    "Start services",
     flags=(
         Flag("wait", "", "bool", "Wait for services to be running|healthy."),
         Flag("wait-timeout", "", "int", "Maximum duration in seconds to wait"),
@@ -242,24 +241,21 @@ START = Verb(
 RESTART = Verb(
     restart,
     "[OPTIONS] [SERVICE...]",
-    "Restart service containers",
     flags=(Flag("no-deps", "", "bool", "Don't restart dependent services"), TIMEOUT),
 )
 KILL = Verb(
     kill,
     "[OPTIONS] [SERVICE...]",
-    "Force stop service containers",
     flags=(
         Flag("remove-orphans", "", "bool", "Remove containers for services not in the file"),
         Flag("signal", "s", "string", "SIGNAL to send to the container", default="SIGKILL"),
     ),
 )
-PAUSE = Verb(pause, "[SERVICE...]", "Pause services")
-UNPAUSE = Verb(unpause, "[SERVICE...]", "Unpause services")
+PAUSE = Verb(pause, "[SERVICE...]")
+UNPAUSE = Verb(unpause, "[SERVICE...]")
 RM = Verb(
     remove,
     "[OPTIONS] [SERVICE...]",
-    "Removes stopped service containers",
     flags=(
         Flag("all", "a", "bool", "Deprecated - no effect", hidden=True),
         Flag("force", "f", "bool", "Don't ask to confirm removal"),

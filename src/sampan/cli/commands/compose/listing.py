@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.selecting import containers_of
 from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.commands.volumes.listing import listing as make_volume_listing
 from sampan.cli.flags import Flag
 from sampan.cli.human import age, seconds_of, short_id, size3
-from sampan.cli.output import Listing, align
+from sampan.cli.output import align
 from sampan.cli.references import familiar, split
 from sampan.compose.apply.parallel import gather
 from sampan.compose.model.labels import CONFIG_FILES, PROJECT, VOLUME
@@ -63,7 +66,7 @@ def images(context: ComposeContext, flags: Flags, names: list[str]) -> int:
         for identity in dict.fromkeys(container.image for container in containers):
             context.say(identity.removeprefix("sha256:"))
         return 0
-    rows = gather([_bound_row(context, container) for container in containers])
+    rows = gather([partial(_image_row, context, container) for container in containers])
     if flags.text("format") == "json":
         context.cli.out(encode([{k: v for k, v in row.items() if k != "Created"} for row in rows]))
         return 0
@@ -75,10 +78,6 @@ def images(context: ComposeContext, flags: Flags, names: list[str]) -> int:
         lines.append(cells)
     context.cli.out(align(lines, least=WIDTH, gap=GAP))
     return 0
-
-
-def _bound_row(context: ComposeContext, container: ObservedContainer) -> Any:
-    return lambda: _image_row(context, container)
 
 
 def _projects(containers: Iterable[ObservedContainer]) -> list[dict[str, str]]:
@@ -123,21 +122,6 @@ def ls(context: ComposeContext, flags: Flags, _names: list[str]) -> int:
     return 0
 
 
-def _volume_listing() -> Listing:
-    columns: dict[str, Any] = {
-        "Driver": ("DRIVER", lambda item: item.get("Driver", "")),
-        "Labels": ("LABELS", _labels),
-        "Mountpoint": ("MOUNTPOINT", lambda item: item.get("Mountpoint", "")),
-        "Name": ("VOLUME NAME", lambda item: item.get("Name", "")),
-        "Scope": ("SCOPE", lambda item: item.get("Scope", "")),
-    }
-    return Listing("*formatter.volumeContext", columns, ("Driver", "Name"))
-
-
-def _labels(item: dict[str, Any]) -> str:
-    return ",".join(f"{key}={value}" for key, value in sorted((item.get("Labels") or {}).items()))
-
-
 def volumes(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     project = context.project_if_any()
     found = context.api.list_volumes([f"{PROJECT}={context.project_name()}"])
@@ -156,14 +140,13 @@ def volumes(context: ComposeContext, flags: Flags, names: list[str]) -> int:
         for item in found:
             context.say(item["Name"])
         return 0
-    context.cli.out(_volume_listing().text(found, flags.text("format")))
+    context.cli.out(make_volume_listing().text(found, flags.text("format")))
     return 0
 
 
 IMAGES = Verb(
     images,
     "[OPTIONS] [SERVICE...]",
-    "List images used by the created containers",
     flags=(
         Flag("format", "", "string", "Format the output: table or json", default="table"),
         Flag("quiet", "q", "bool", "Only display IDs"),
@@ -172,7 +155,6 @@ IMAGES = Verb(
 LS = Verb(
     ls,
     "[OPTIONS]",
-    "List running compose projects",
     flags=(
         Flag("all", "a", "bool", "Show all stopped Compose projects"),
         Flag("filter", "", "filter", "Filter output based on conditions provided"),
@@ -184,7 +166,6 @@ LS = Verb(
 VOLUMES = Verb(
     volumes,
     "[OPTIONS] [SERVICE...]",
-    "List volumes",
     flags=(
         Flag("format", "", "string", "Format output: table, json, or a template", default="table"),
         Flag("quiet", "q", "bool", "Only display volume names"),

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import sys
 
-from sampan.cli.commands.compose.foreground import GRACE_S, Reader
+from sampan.cli.commands.compose.foreground import GRACE_S, Reader, start_reader
 from sampan.cli.commands.compose.selecting import containers_of
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.client.errors import EngineError
-from sampan.compose.apply.logs import LogPrinter, copy_logs, logs_query
+from sampan.compose.apply.logs import LogPrinter, logs_query
 from sampan.compose.apply.monitor import STARTED, Monitor, ends_for_good
 
 NOT_IMPLEMENTED = 501  # the logging driver keeps nothing here
@@ -46,12 +46,9 @@ class Follower:
             reader.join(GRACE_S)
 
     def _read(self, container: str, name: str, query: Query) -> None:
-        api = self._context.api
-
-        def copy() -> None:
-            copy_logs(api, container, query, lambda line: self._printer.line(name, line))
-
-        self._readers[container] = Reader(copy)
+        self._readers[container] = start_reader(
+            self._context, self._printer, container, name, query
+        )
 
     def _watch(self, services: set[str]) -> None:
         while True:
@@ -105,7 +102,10 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     if flags.on("follow"):
         Follower(context, printer, query).run(containers, set(names))
         return 0
-    readers = {each.name: _reader(context, printer, each, query) for each in containers}
+    readers = {
+        each.name: start_reader(context, printer, each.id, each.short_name, query)
+        for each in containers
+    }
     for name, reader in readers.items():
         reader.join(None)
         if isinstance(reader.failure, EngineError) and reader.failure.status == NOT_IMPLEMENTED:
@@ -115,19 +115,9 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def _reader(
-    context: ComposeContext, printer: LogPrinter, container: ObservedContainer, query: Query
-) -> Reader:
-    name = container.short_name
-    return Reader(
-        lambda: copy_logs(context.api, container.id, query, lambda line: printer.line(name, line))
-    )
-
-
 LOGS = Verb(
     run,
     "[OPTIONS] [SERVICE...]",
-    "View output from containers",
     flags=(
         Flag("follow", "f", "bool", "Follow log output"),
         Flag("index", "", "int", "index of the container if service has multiple replicas"),

@@ -29,30 +29,33 @@ COLLECT_AFTER = 100_000  # new objects: loading modules and files makes hardly a
 
 VERBS = {
     "attach": ("exec:ATTACH", "Attach local streams to a service's running container"),
-    "build": ("build:BUILD", "Build or rebuild services"),
-    "commit": ("commit:COMMIT", "Create a new image from a service container's changes"),
+    "build": ("builds.verb:BUILD", "Build or rebuild services"),
+    "commit": ("archives:COMMIT", "Create a new image from a service container's changes"),
     "config": ("config:CONFIG", "Parse, resolve and render compose file in canonical format"),
-    "cp": ("cp:CP", "Copy files/folders between a service container and the local filesystem"),
+    "cp": (
+        "archives:CP",
+        "Copy files/folders between a service container and the local filesystem",
+    ),
     "create": ("up:CREATE", "Creates containers for a service"),
     "down": ("down:DOWN", "Stop and remove containers, networks"),
     "events": ("events:EVENTS", "Receive real time events from containers"),
     "exec": ("exec:EXEC", "Execute a command in a running container"),
-    "export": ("commit:EXPORT", "Export a service container's filesystem as a tar archive"),
+    "export": ("archives:EXPORT", "Export a service container's filesystem as a tar archive"),
     "images": ("listing:IMAGES", "List images used by the created containers"),
     "kill": ("lifecycle:KILL", "Force stop service containers"),
     "logs": ("logs:LOGS", "View output from containers"),
     "ls": ("listing:LS", "List running compose projects"),
     "pause": ("lifecycle:PAUSE", "Pause services"),
-    "port": ("port:PORT", "Print the public port for a port binding"),
+    "port": ("ps:PORT", "Print the public port for a port binding"),
     "ps": ("ps:PS", "List containers"),
     "pull": ("transfer:PULL", "Pull service images"),
     "push": ("transfer:PUSH", "Push service images"),
     "restart": ("lifecycle:RESTART", "Restart service containers"),
     "rm": ("lifecycle:RM", "Removes stopped service containers"),
     "run": ("run:RUN", "Run a one-off command on a service"),
-    "scale": ("scale:SCALE", "Scale services"),
+    "scale": ("up:SCALE", "Scale services"),
     "start": ("lifecycle:START", "Start services"),
-    "stats": ("stats:STATS", "Display a live stream of container(s) resource usage statistics"),
+    "stats": ("top:STATS", "Display a live stream of container(s) resource usage statistics"),
     "stop": ("lifecycle:STOP", "Stop services"),
     "top": ("top:TOP", "Display the running processes"),
     "unpause": ("lifecycle:UNPAUSE", "Unpause services"),
@@ -163,7 +166,7 @@ def _dispatch(context: Context, given: Flags, rest: list[str]) -> int:
         return 0
     name = ALIASES.get(rest[0], rest[0])
     if name not in VERBS:
-        from sampan.cli.unknown import NOT_BUILT, suggest
+        from sampan.cli.usage import NOT_BUILT, suggest
 
         if reason := NOT_BUILT.get(f"compose {name}"):
             raise Exit(FAILED, f"{PROGRAM} compose {name}: {reason}")
@@ -174,7 +177,7 @@ def _dispatch(context: Context, given: Flags, rest: list[str]) -> int:
     if flags.on(DRY_RUN.name):
         given.store(DRY_RUN, "true")
     if flags.on("help"):
-        context.out(verb.help(name))
+        context.out(verb.help(name, VERBS[name][1]))
         return 0
     if complaint := verb.count_complaint(len(arguments)):
         raise FlagError(complaint)

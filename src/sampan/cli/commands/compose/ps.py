@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from sampan.cli.commands.compose.selecting import check_services
+from sampan.cli.command import Exit
+from sampan.cli.commands.compose.selecting import check_services, one_container
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.commands.containers.listing import (
     command_text,
@@ -153,7 +154,6 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
 PS = Verb(
     run,
     "[OPTIONS] [SERVICE...]",
-    "List containers",
     flags=(
         Flag("all", "a", "bool", "Show all stopped containers (including run command's)"),
         Flag("filter", "", "string", "Filter services by a property (supported filters: status)"),
@@ -164,4 +164,35 @@ PS = Verb(
         Flag("services", "", "bool", "Display services"),
         Flag("status", "", "stringArray", "Filter services by status"),
     ),
+)
+
+
+def show_port(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+    service, text = words
+    if not text.isdecimal() or int(text) > 65535:
+        raise Exit(1, f'strconv.ParseUint: parsing "{text}": invalid syntax')
+    protocol = flags.text("protocol").lower()
+    container = one_container(context, service, flags.number("index"))
+    ports = context.api.inspect_container(container.id)["NetworkSettings"]["Ports"] or {}
+    bindings = ports.get(f"{text}/{protocol}")
+    if not bindings:
+        known = ", ".join(sorted(key for key, value in ports.items() if value)) or "<none>"
+        raise Exit(1, f"no port {text}/{protocol} for container {container.name}: {known}")
+    binding = bindings[0]
+    host = binding["HostIp"]
+    context.say(
+        f"[{host}]:{binding['HostPort']}" if ":" in host else f"{host}:{binding['HostPort']}"
+    )
+    return 0
+
+
+PORT = Verb(
+    show_port,
+    "[OPTIONS] SERVICE PRIVATE_PORT",
+    flags=(
+        Flag("index", "", "int", "Index of the container if service has multiple replicas"),
+        Flag("protocol", "", "string", "tcp or udp", default="tcp"),
+    ),
+    least=2,
+    most=2,
 )

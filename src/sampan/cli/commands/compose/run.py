@@ -7,7 +7,7 @@ import sys
 
 from sampan.cli.attachment import Detached, stay_attached
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.converging import convergence, wanted, warn_of
+from sampan.cli.commands.compose.converging import converge, wanted
 from sampan.cli.commands.compose.display import Quiet
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.flags import Flags
     from sampan.compose.apply.apply import Apply
-    from sampan.compose.model.model import Service
 
 
 def _environment(context: ComposeContext, flags: Flags) -> dict[str, str | None]:
@@ -108,18 +107,7 @@ class OneOffRun:
         project = replace(self._project, services={**self._project.services, name: self._service})
         shown = Quiet() if self._flags.on("quiet") else self._context.display("Creating")
         with shown as display:
-            converging = convergence(
-                self._context,
-                project,
-                display,
-                choices,
-                quiet_pull=self._flags.on("quiet-pull") or self._flags.on("quiet"),
-                quiet_build=self._flags.on("quiet-build") or self._flags.on("quiet"),
-            )
-            observed, plan = converging.plan()
-            warn_of(self._context, plan)
-            apply = converging.applying(observed)
-            apply.run(plan)
+            apply = converge(self._context, project, display, choices, self._flags)
             if not self._flags.on("no-deps"):
                 waiting = Waiting(self._context.api, display)
                 waiting.dependencies(name, self._service.depends_on, apply.containers.members())
@@ -165,10 +153,6 @@ class OneOffRun:
         except Detached:
             return 0
 
-    @property
-    def service(self) -> Service:
-        return self._service
-
 
 def run(context: ComposeContext, flags: Flags, words: list[str]) -> int:
     name, *command = words
@@ -190,7 +174,6 @@ def run(context: ComposeContext, flags: Flags, words: list[str]) -> int:
 RUN = Verb(
     run,
     "[OPTIONS] SERVICE [COMMAND] [ARGS...]",
-    "Run a one-off command on a service",
     flags=(
         Flag("build", "", "bool", "Build image before starting container"),
         Flag("cap-add", "", "list", "Add Linux capabilities"),

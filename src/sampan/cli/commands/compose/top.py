@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.selecting import containers_of
 from sampan.cli.commands.compose.verb import Verb
-from sampan.cli.flags import Flag
+from sampan.cli.commands.containers.stats import STATS as CONTAINER_STATS
+from sampan.cli.commands.containers.stats import listing
+from sampan.cli.flags import Flag, parse
 from sampan.cli.output import align
 from sampan.compose.apply.parallel import gather
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from typing import Any
-
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.flags import Flags
-    from sampan.compose.plan.observe import ObservedContainer
 
 GAP = 2
 
 
 def top(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
     containers = containers_of(context, names, all_states=False, oneoff=True)
-    found = gather([_top(context, container) for container in containers])
+    found = gather([partial(context.api.top, container.id) for container in containers])
     titles: list[str] = []
     for answer in found:
         titles += [title for title in answer["Titles"] if title not in titles]
@@ -37,23 +37,15 @@ def top(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def _top(context: ComposeContext, container: ObservedContainer) -> Callable[[], dict[str, Any]]:
-    return lambda: context.api.top(container.id)
-
-
 def wait(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     """The exit status is that of the container that ended last."""
     containers = containers_of(context, names)
     if not containers:
         raise Exit(1, f'no containers for project "{context.project_name()}"')
-    status = 0
-    for container, code in zip(
-        containers,
-        gather([_wait(context, container) for container in containers]),
-        strict=True,
-    ):
+    codes = gather([partial(context.api.wait_container, each.id) for each in containers])
+    for container, code in zip(containers, codes, strict=True):
         context.say(f'container "{container.id}" exited with status code {code}')
-        status = code
+    status = codes[-1]
     if flags.on("down-project"):
         from sampan.cli.commands.compose.down import DOWN
         from sampan.cli.flags import Flags
@@ -62,15 +54,30 @@ def wait(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     return status
 
 
-def _wait(context: ComposeContext, container: ObservedContainer) -> Callable[[], int]:
-    return lambda: context.api.wait_container(container.id)
-
-
-TOP = Verb(top, "[SERVICES...]", "Display the running processes")
+TOP = Verb(top, "[SERVICES...]")
 WAIT = Verb(
     wait,
     "SERVICE [SERVICE...] [OPTIONS]",
-    "Block until containers of all (or specified) services stop.",
     flags=(Flag("down-project", "", "bool", "Drops project when the first container stops"),),
     least=1,
+)
+
+
+def show_stats(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    containers = containers_of(context, names, all_states=flags.on("all"))
+    if not containers:
+        if names:
+            raise Exit(1, f'no containers for service "{names[0]}"')
+        context.cli.out(listing(full=False).text([], flags.text("format")))
+        return 0
+    words = [f"--{name}" for name in ("no-stream", "no-trunc") if flags.on(name)]
+    words += ["--format", flags.text("format")] if flags.text("format") else []
+    given, _ = parse(CONTAINER_STATS.flags, words)
+    return CONTAINER_STATS.run(context.cli, given, [container.id for container in containers])
+
+
+STATS = Verb(
+    show_stats,
+    "[OPTIONS] [SERVICE]",
+    flags=CONTAINER_STATS.flags,
 )

@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.imaging import CliImages, PullFailed
+from sampan.cli.commands.compose.imaging import CliImages, read_progress
 from sampan.cli.commands.compose.verb import Verb
-from sampan.cli.credentials import auth_header
+from sampan.cli.commands.images.pull import request_push
 from sampan.cli.flags import Flag
-from sampan.cli.references import BadReference, split
-from sampan.client.exchange import quote
+from sampan.cli.references import split
 from sampan.compose.apply.parallel import gather
 from sampan.compose.apply.progress import Reporter
-from sampan.compose.apply.translate import image_name
-from sampan.errors import InvalidArgument, SampanError
+from sampan.errors import SampanError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.commands.compose.display import Display
     from sampan.cli.flags import Flags
@@ -47,7 +45,7 @@ def pull(context: ComposeContext, flags: Flags, names: list[str]) -> int:
         if context.dry_run:
             return 2 if wanted else 0
         failures: dict[str, SampanError] = {}
-        calls = [_pulling(images, service, flags, failures) for service in wanted.values()]
+        calls = [partial(_pull, images, service, flags, failures) for service in wanted.values()]
         if calls:
             gather(calls, context.parallel)
     if failures:
@@ -79,21 +77,17 @@ def image_tag(image: str) -> str:
     return image.rpartition("/")[2].partition(":")[2] or "latest"
 
 
-def _pulling(
+def _pull(
     images: CliImages, service: Service, flags: Flags, failures: dict[str, SampanError]
-) -> Callable[[], None]:
-    """`failures` gets those of images that can be built."""
-
-    def run() -> None:
-        try:
-            images.pull(service, service.image)
-        except SampanError as error:
-            if service.build is not None:
-                failures[service.name] = error
-            elif not flags.on("ignore-pull-failures"):
-                raise
-
-    return run
+) -> None:
+    """Pull the service's image; if it can be built instead, put a failure into `failures`."""
+    try:
+        images.pull(service, service.image)
+    except SampanError as error:
+        if service.build is not None:
+            failures[service.name] = error
+        elif not flags.on("ignore-pull-failures"):
+            raise
 
 
 def push(context: ComposeContext, flags: Flags, names: list[str]) -> int:
@@ -104,51 +98,28 @@ def push(context: ComposeContext, flags: Flags, names: list[str]) -> int:
             if service.build is None or not service.image:
                 Reporter(display, service.name, near=True).done("Skipped")
             elif not context.dry_run:
-                image = image_name(project, service)
-                calls.append(_pushing(context, display, service, image, flags))
+                calls.append(partial(_push, context, display, service, flags))
         gather(calls, context.parallel)
     return 0
 
 
-def _pushing(
-    context: ComposeContext, display: Display, service: Service, image: str, flags: Flags
-) -> Callable[[], None]:
-    def run() -> None:
-        reporter = Reporter(display, service.name, near=True)
-        reporter.working("Pushing")
-        try:
-            _push(context, image)
-        except SampanError as error:
-            reporter.failed(detail=error.message)
-            if not flags.on("ignore-push-failures"):
-                raise
-            return
-        reporter.done("Pushed")
-
-    return run
-
-
-def _push(context: ComposeContext, image: str) -> None:
+def _push(context: ComposeContext, display: Display, service: Service, flags: Flags) -> None:
+    reporter = Reporter(display, service.name, near=True)
+    reporter.working("Pushing")
     try:
-        name, label = split(image)
-    except BadReference as error:
-        raise InvalidArgument(str(error)) from error
-    response = context.cli.client.call(
-        "POST",
-        f"/images/{quote(name, '/:')}/push",
-        query=[("tag", label or "latest")],
-        headers={"X-Registry-Auth": auth_header(context.cli, name)},
-    )
-    for message in context.cli.client.objects(response):
-        if "error" in message or "errorDetail" in message:
-            detail = message.get("errorDetail") or {}
-            raise PullFailed(str(detail.get("message") or message.get("error")))
+        name, label = split(service.image)
+        list(read_progress(context, request_push(context.cli, name, label or "latest")))
+    except SampanError as error:
+        reporter.failed(detail=error.message)
+        if not flags.on("ignore-push-failures"):
+            raise
+    else:
+        reporter.done("Pushed")
 
 
 PULL = Verb(
     pull,
     "[OPTIONS] [SERVICE...]",
-    "Pull service images",
     flags=(
         Flag("ignore-buildable", "", "bool", "Ignore images that can be built"),
         Flag("ignore-pull-failures", "", "bool", "Ignore images with pull failures"),
@@ -162,7 +133,6 @@ PULL = Verb(
 PUSH = Verb(
     push,
     "[OPTIONS] [SERVICE...]",
-    "Push service images",
     flags=(
         Flag("ignore-push-failures", "", "bool", "Ignore images with push failures"),
         Flag("include-deps", "", "bool", "Also push images of services declared as dependencies"),

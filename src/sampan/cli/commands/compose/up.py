@@ -5,15 +5,16 @@ from __future__ import annotations
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.converging import (
     SHARED_FLAGS,
-    convergence,
+    converge,
+    counts,
     scaled_project,
     show_foreseen,
     wanted,
-    warn_of,
 )
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.plan.convergence import wait_running
+from sampan.compose.plan.ordering import scaled
 from sampan.errors import Unsupported
 from sampan.lib.records import replace
 
@@ -62,8 +63,7 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     if not project.services and not context.flags.on("all-resources"):
         raise Exit(1, "no service selected")
     if context.dry_run:
-        with context.display() as display:
-            return show_foreseen(context, convergence(context, project, display, choices))
+        return show_foreseen(context, project, choices)
     if flags.on("detach") or flags.on("wait") or flags.on("no-start"):
         return _in_background(context, flags, project, choices)
     from sampan.cli.commands.compose.foreground import Foreground
@@ -73,18 +73,7 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
 
 def _in_background(context: ComposeContext, flags: Flags, project: Project, choices: Wanted) -> int:
     with context.display() as display:
-        converging = convergence(
-            context,
-            project,
-            display,
-            choices,
-            quiet_pull=flags.on("quiet-pull"),
-            quiet_build=flags.on("quiet-build"),
-        )
-        observed, plan = converging.plan()
-        warn_of(context, plan)
-        apply = converging.applying(observed)
-        apply.run(plan)
+        apply = converge(context, project, display, choices, flags)
         if flags.on("wait"):
             timeout_s = flags.number("wait-timeout")
             members = apply.containers.members()
@@ -99,15 +88,13 @@ def create(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     choices = replace(choices, plan=replace(choices.plan, start=False))
     project = scaled_project(context, flags, names)
     if context.dry_run:
-        with context.display() as display:
-            return show_foreseen(context, convergence(context, project, display, choices))
+        return show_foreseen(context, project, choices)
     return _in_background(context, flags, project, choices)
 
 
 UP = Verb(
     run,
     "[OPTIONS] [SERVICE...]",
-    "Create and start containers",
     flags=(
         *SHARED_FLAGS,
         Flag(
@@ -173,6 +160,30 @@ UP = Verb(
 CREATE = Verb(
     create,
     "[OPTIONS] [SERVICE...]",
-    "Creates containers for a service",
     flags=SHARED_FLAGS,
+)
+
+
+def scale(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+    try:
+        numbers = counts(words)
+    except Exit as error:
+        wrong = next(word for word in words if not word.partition("=")[2].isdecimal())
+        raise Exit(1, f"invalid scale specifier: {wrong}") from error
+    names = list(numbers)
+    project = context.project(names, needed=not flags.on("no-deps"))
+    project = scaled(project, numbers)
+    choices = wanted(context, flags, names)
+    if context.dry_run:
+        return show_foreseen(context, project, choices)
+    with context.display("Scaling") as display:
+        converge(context, project, display, choices, flags)
+    return 0
+
+
+SCALE = Verb(
+    scale,
+    "[SERVICE=REPLICAS...]",
+    flags=(Flag("no-deps", "", "bool", "Don't start linked services"),),
+    least=1,
 )

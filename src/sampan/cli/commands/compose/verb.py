@@ -15,13 +15,10 @@ if TYPE_CHECKING:
 class Verb:
     """`run` gets the compose context, the verb's flags and its arguments."""
 
-    __slots__ = ("flags", "interspersed", "least", "most", "run", "summary", "usage")
-
     def __init__(
         self,
         run: Callable[[ComposeContext, Flags, list[str]], int],
         usage: str,
-        summary: str,
         *,
         flags: Sequence[Flag] = (),
         least: int = 0,
@@ -30,7 +27,6 @@ class Verb:
     ) -> None:
         self.run = run
         self.usage = usage
-        self.summary = summary
         self.flags = flags
         self.least = least
         self.most = most
@@ -44,10 +40,10 @@ class Verb:
             return f"accepts at most {self.most} arg(s), received {count}"
         return ""
 
-    def help(self, name: str) -> str:
+    def help(self, name: str, summary: str) -> str:
         from sampan.cli.usage import flag_lines
 
-        parts = [f"Usage:  {PROGRAM} compose {name} {self.usage}".rstrip(), "", self.summary]
+        parts = [f"Usage:  {PROGRAM} compose {name} {self.usage}".rstrip(), "", summary]
         if any(not flag.hidden for flag in self.flags):
             parts += ["", "Options:", *flag_lines(self.flags)]
         return "\n".join(parts) + "\n"

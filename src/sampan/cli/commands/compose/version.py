@@ -32,7 +32,6 @@ def run(context: ComposeContext, flags: Flags, _words: list[str]) -> int:
 VERSION = Verb(
     run,
     "[OPTIONS]",
-    "Show the Docker Compose version information",
     flags=(
         Flag("format", "f", "string", "Format the output: pretty or json", default="pretty"),
         Flag("short", "", "bool", "Shows only Compose's version number"),

@@ -7,14 +7,13 @@ from pathlib import Path
 
 from sampan.cli.commands.compose.converging import (
     SHARED_FLAGS,
-    convergence,
+    converge,
     wanted,
-    warn_of,
 )
 from sampan.cli.commands.compose.display import Quiet
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag, Flags
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 from sampan.compose.apply.hooks import run_hooks
 from sampan.compose.apply.lifecycle import Lifecycle
 from sampan.compose.apply.watching import SYNCS, reactions, rules_of
@@ -179,16 +178,14 @@ class Watcher:
         )
         project = self._context.project([service], needed=False)
         with self._context.display("Rebuilding") as display:
-            converging = convergence(self._context, project, display, choices)
-            observed, plan = converging.plan()
-            converging.applying(observed).run(plan)
+            converge(self._context, project, display, choices, Flags(()))
         if self._prune:
             self._remove_dangling()
 
     def _remove_dangling(self) -> None:
         """Images of the project that a newer build took the name of; those in use stay."""
         filters = {"dangling": ["true"], "label": [f"{PROJECT}={self._project.name}"]}
-        self._context.cli.client.post("/images/prune", [("filters", filters_text(filters))])
+        self._context.cli.client.post("/images/prune", encode_filters(filters))
 
 
 def _files(rule: Rule) -> list[Path]:
@@ -216,10 +213,7 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
             wanted(context, Flags(SHARED_FLAGS), names), images=ImageChoice(build=True)
         )
         with context.display() as display:
-            converging = convergence(context, project, display, choices)
-            observed, plan = converging.plan()
-            warn_of(context, plan)
-            converging.applying(observed).run(plan)
+            converge(context, project, display, choices, Flags(()))
     watcher.begin()
     watcher.run()
     return 0
@@ -228,7 +222,6 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
 WATCH = Verb(
     run,
     "[SERVICE...]",
-    "Watch build context for service and rebuild/refresh containers when files are updated",
     flags=(
         Flag("no-up", "", "bool", "Do not build & start services before watching"),
         Flag("prune", "", "bool", "Prune dangling images on rebuild", default=True),

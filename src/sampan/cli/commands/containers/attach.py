@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import sys
 
-from sampan.cli.attachment import Detached, stay_attached
+from sampan.cli.attachment import Detached, ExitWait, stay_attached
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import path
 from sampan.cli.flags import Flag
-from sampan.cli.waiting import ExitWait
 from sampan.client.exchange import quote
 
 TYPE_CHECKING = False

@@ -4,23 +4,12 @@ from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
+from sampan.cli.references import split
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
-
-
-def _target(text: str) -> list[tuple[str, str]]:
-    from sampan.cli.references import BadReference, split
-
-    try:
-        name, label = split(text)
-    except BadReference as error:
-        raise Exit(1, str(error)) from error
-    if ":" in label:
-        raise Exit(1, "cannot use digest reference")
-    return [("repo", name), ("tag", label or "latest")]
 
 
 def run(context: Context, flags: Flags, words: list[str]) -> int:
@@ -33,7 +22,10 @@ def run(context: Context, flags: Flags, words: list[str]) -> int:
     if flags.on("no-pause") or not flags.on("pause"):
         query.append(("pause", "0"))
     if len(words) > 1:
-        query += _target(words[1])
+        name, label = split(words[1])
+        if ":" in label:
+            raise Exit(1, "cannot use digest reference")
+        query += [("repo", name), ("tag", label or "latest")]
     context.say(context.client.post("/commit", query)["Id"])
     return 0
 

@@ -15,6 +15,7 @@ from sampan.cli.human import (
     size3,
 )
 from sampan.cli.output import Listing
+from sampan.client.api import encode_filters
 from sampan.lib.jsontext import encode
 
 TYPE_CHECKING = False
@@ -160,10 +161,7 @@ def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
     query: list[tuple[str, str]] = []
     if flags.on("all"):
         query.append(("all", "1"))
-    if filters := flags.filters():
-        from sampan.client.api import filters_text
-
-        query.append(("filters", filters_text(filters)))
+    query += encode_filters(flags.filters())
     limit = 1 if flags.on("latest") and not flags.given("last") else flags.number("last")
     if limit > 0:
         query.append(("limit", str(limit)))

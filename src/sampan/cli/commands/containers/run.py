@@ -21,10 +21,10 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
+    from sampan.cli.attachment import ExitWait
     from sampan.cli.attended import AttendedRun
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
-    from sampan.cli.waiting import ExitWait
 
 FAILURE_STATUS = 125
 NOT_FOUND_STATUS = 127
@@ -200,4 +200,20 @@ RUN = Command(
     most=None,
     interspersed=False,
     failure_status=FAILURE_STATUS,
+)
+
+
+def create_only(context: Context, flags: Flags, words: list[str]) -> int:
+    body = body_of(context, flags, words)
+    context.say(create(context, flags, body, words[0]))
+    return 0
+
+
+CREATE = Command(
+    create_only,
+    "[OPTIONS] IMAGE [COMMAND] [ARG...]",
+    flags=(*SHARED, Flag("help", "", "bool", "Print usage")),
+    least=1,
+    most=None,
+    interspersed=False,
 )

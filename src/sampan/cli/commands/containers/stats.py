@@ -151,6 +151,7 @@ def _once(context: Context, names: list[str], shown: Listing, format_text: str) 
 
 
 def _live(context: Context, names: list[str], shown: Listing, flags: Flags) -> int:
+    format_text = flags.text("format") or context.config.text("statsFormat")
     readings: dict[str, Reading] = {}
     deadline = time.monotonic() + FIRST_WAIT_S
     while True:
@@ -163,7 +164,7 @@ def _live(context: Context, names: list[str], shown: Listing, flags: Flags) -> i
                 raise reading.failure
         waiting = any(row.sample is None and not row.ended for row in rows)
         if not (waiting and time.monotonic() < deadline):
-            context.out(CLEAR + shown.text(rows, flags.text("format")))
+            context.out(CLEAR + shown.text(rows, format_text))
             sys.stdout.flush()
         if names and all(row.ended for row in rows):
             return 0

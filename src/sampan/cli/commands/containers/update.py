@@ -6,7 +6,7 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import path
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag
-from sampan.cli.runflags.restart import restart_policy
+from sampan.cli.runflags.checks import restart_policy
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

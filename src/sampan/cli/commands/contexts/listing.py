@@ -7,7 +7,7 @@ from sampan.cli.commands.contexts.verbs import DEFAULT_DESCRIPTION
 from sampan.cli.config import DEFAULT_CONTEXT
 from sampan.cli.contexts import list_contexts, read_context
 from sampan.cli.flags import Flag
-from sampan.cli.naturally import natural_order
+from sampan.cli.human import natural_order
 from sampan.cli.output import Listing
 from sampan.errors import SampanError
 

@@ -22,19 +22,19 @@ def show(columns: Columns, items: Sequence[object], format_text: str) -> str:
 
 
 def users(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("administering", "user_entry", words, show)
+    return enter_hub("sampan.hub.administering", "user_entry", words, show)
 
 
 def organisations(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("administering", "organisation_entry", words, show)
+    return enter_hub("sampan.hub.administering", "organisation_entry", words, show)
 
 
 def rules(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("ruling", "rules_entry", words, show)
+    return enter_hub("sampan.hub.ruling", "rules_entry", words, show)
 
 
 def copies(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("copying_commands", "copy_entry", words, show)
+    return enter_hub("sampan.hub.copying_commands", "copy_entry", words, show)
 
 
 COPY = Command(copies, "add|list|log|remove|run --root DIR [OPTIONS] [NAME]", most=None, raw=True)

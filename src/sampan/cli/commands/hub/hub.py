@@ -15,32 +15,32 @@ if TYPE_CHECKING:
 def enter_hub(module: str, entry: str, *given: object) -> int:
     """By name: the hub is no library of the command line, only the process it turns into."""
     try:
-        found = __import__(f"sampan.hub.{module}", fromlist=[entry])
+        found = __import__(module, fromlist=[entry])
     except ModuleNotFoundError as error:
         missing = f"the hub's libraries are not installed ({error.name} is missing)"
-        sys.stderr.write(f"{missing}: pip install 'sampan[hub]'\n")
+        sys.stderr.write(f"{missing}; in Sampan's source folder: pip install '.[hub]'\n")
         return 1
     return int(getattr(found, entry)(*given))
 
 
 def run(_context: Context, _flags: Flags, words: list[str]) -> int:
     if words and not words[0].startswith("-"):
-        from sampan.cli.unknown import complain
+        from sampan.cli.usage import complain
 
         return complain("hub", words[0])
-    return enter_hub("main", "entry", words)
+    return enter_hub("sampan.hub.main", "entry", words)
 
 
 def collect(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("collecting", "entry", words)
+    return enter_hub("sampan.hub.collecting", "entry", words)
 
 
 def audit(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("auditing", "audit_entry", words)
+    return enter_hub("sampan.hub.auditing", "audit_entry", words)
 
 
 def try_logins(_context: Context, _flags: Flags, words: list[str]) -> int:
-    return enter_hub("trying_logins", "logins_entry", words)
+    return enter_hub("sampan.hub.trying_logins", "logins_entry", words)
 
 
 AUDIT = Command(audit, "--root DIR [OPTIONS] [NAME]", most=None, raw=True)

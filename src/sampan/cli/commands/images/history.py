@@ -7,7 +7,7 @@ from sampan.cli.commands.images.tags import path
 from sampan.cli.flags import Flag
 from sampan.cli.human import age, short_id, shorten, size3
 from sampan.cli.output import Listing
-from sampan.cli.platforms import platform_query
+from sampan.cli.references import platform_query
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

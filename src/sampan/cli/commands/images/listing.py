@@ -6,7 +6,7 @@ from sampan.cli.command import Command
 from sampan.cli.flags import Flag
 from sampan.cli.human import age, local_time, short_id, size3
 from sampan.cli.output import Listing
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -115,8 +115,7 @@ def run(context: Context, flags: Flags, arguments: list[str]) -> int:
     if arguments:
         filters.setdefault("reference", []).append(arguments[0])
     query = [("all", "1")] if flags.on("all") else []
-    if filters:
-        query.append(("filters", filters_text(filters)))
+    query += encode_filters(filters)
     if flags.on("tree"):
         return _show_tree(context, query, untagged=flags.on("all") or "dangling" in filters)
     images = context.client.get("/images/json", query)

@@ -7,8 +7,8 @@ import sys
 from sampan.cli.archive import open_input, pieces, save_body
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
-from sampan.cli.platforms import platform_query
 from sampan.cli.progress import show_progress
+from sampan.cli.references import platform_query
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
-from sampan.cli.platforms import platform_json
+from sampan.cli.references import platform_json
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 

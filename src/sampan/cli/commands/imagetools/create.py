@@ -118,7 +118,7 @@ async def _push(
             if places[number].name != target.name:
                 digest = entry["digest"]
                 context.err(f"copying {digest} from {places[number]} to {target.name}\n")
-                await images.copy(entry, places[number], target)
+                await images.copy(digest, places[number], target)
     for tag in tags:
         context.err(f"pushing {found.entry['digest']} to {tag}\n")
         await images.put(tag, found.data, found.entry["mediaType"])

@@ -71,27 +71,31 @@ class Images:
             return {}
         return found if isinstance(found, dict) else {}
 
-    async def copy(self, entry: Entry, source: Reference, target: Reference) -> None:
-        """An image with its blobs, or an index with its images."""
-        if source.name == target.name:
-            return
-        theirs, _ = await self.find(source)
-        ours = await self._registries.repository(
-            target, credentials_for(self._context.config, target), actions=PUSH
-        )
+    async def copy(self, digest: str, source: Reference, target: Reference) -> None:
+        """Copy an image with its blobs, or an index with its images, to the target's repository."""
+        theirs, _ = await self.find(source.without_tag().with_digest(Digest(digest)))
         mounts = source.path if source.domain == target.domain else ""
-        await _copy(theirs, BlobPusher(ours, Workers()), Digest(entry["digest"]), mounts)
+        await _copy(theirs, await self._open_pusher(target), Digest(digest), mounts)
 
     async def put(self, target: Reference, data: bytes, media_type: str) -> None:
-        ours = await self._registries.repository(
-            target, credentials_for(self._context.config, target), actions=PUSH
-        )
-        await BlobPusher(ours, Workers()).put_manifest(target.tag or "latest", data, media_type)
+        """Push a manifest or index under the target's tag."""
+        pusher = await self._open_pusher(target)
+        await pusher.put_manifest(target.tag or "latest", data, media_type)
+
+    async def _open_pusher(self, target: Reference) -> BlobPusher:
+        credentials = credentials_for(self._context.config, target)
+        repository = await self._registries.repository(target, credentials, actions=PUSH)
+        return BlobPusher(repository, Workers())
 
 
 @asynccontextmanager
-async def open_registries(context: Context) -> AsyncIterator[Images]:
-    registries = Registries(RegistrySettings(proxies=read_proxies(context.environment)))
+async def open_registries(
+    context: Context, insecure: Sequence[Reference] = ()
+) -> AsyncIterator[Images]:
+    """Open connections to registries: with TLS, except on loopback and to those of `insecure`."""
+    domains = tuple({reference.domain for reference in insecure})
+    proxies = read_proxies(context.environment)
+    registries = Registries(RegistrySettings(insecure=domains, proxies=proxies))
     try:
         yield Images(context, registries)
     finally:

@@ -7,25 +7,33 @@ registry already. Output, files and the list's bytes are those of Docker's clien
 import asyncio
 import json
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from sampan.cli.command import Command, Exit
+from sampan.cli.commands.imagetools.remote import Images, open_registries
 from sampan.cli.commands.manifests.lists import (
     ImageManifest,
+    Listed,
     ManifestLists,
     NoSuchManifest,
     NotInList,
     check_platform,
     document,
+    image_manifest,
 )
-from sampan.cli.commands.manifests.remote import opened
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
+from sampan.errors import InvalidArgument, NotFound
 from sampan.oci.descriptor import Platform
+from sampan.oci.digest import sha256_of
+from sampan.oci.manifest import Index, parse_manifest
 from sampan.oci.reference import Reference, parse_reference
+from sampan.registry.client import Repository
+from sampan.registry.resolver import Blob, fetch_manifest, fetch_small
 
 _INSECURE = "Allow communication with an insecure registry"
 
@@ -38,6 +46,28 @@ def _lists(context: Context) -> ManifestLists:
     return ManifestLists(Path(context.config.path).parent)
 
 
+async def _find(remote: Images, reference: Reference) -> tuple[Repository, Blob]:
+    try:
+        return await remote.find(reference)
+    except NotFound as error:
+        raise NotFound(f"no such manifest: {reference}") from error
+
+
+async def _describe(
+    name: str, repository: Repository, blob: Blob, platform: Platform | None = None
+) -> ImageManifest:
+    """Return an image's entry for a list, with `platform` or else that of its configuration."""
+    parsed = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
+    if isinstance(parsed, Index):
+        raise InvalidArgument(f"{name} is a manifest list")
+    if platform is None:
+        config = await fetch_small(repository, parsed.config)
+        with suppress(msgspec.MsgspecError):  # an artifact's configuration names none
+            platform = msgspec.json.decode(config, type=Platform)
+    described = msgspec.structs.replace(blob.descriptor, platform=platform or Platform())
+    return image_manifest(name, described, blob.data, parsed)
+
+
 def create(context: Context, flags: Flags, names: list[str]) -> int:
     lists, chosen = _lists(context), _reference(names[0])
     if lists.names(chosen) and not flags.on("amend"):
@@ -46,8 +76,8 @@ def create(context: Context, flags: Flags, names: list[str]) -> int:
     unknown = [image for image in images if lists.find(chosen, image) is None]
 
     async def fetch() -> list[ImageManifest]:
-        async with opened(context, unknown, insecure=flags.on("insecure")) as remote:
-            return [await remote.image(image) for image in unknown]
+        async with open_registries(context, unknown if flags.on("insecure") else ()) as remote:
+            return [await _describe(str(one), *await _find(remote, one)) for one in unknown]
 
     for image, manifest in zip(unknown, asyncio.run(fetch()), strict=True):
         lists.put(chosen, image, manifest)
@@ -93,17 +123,26 @@ def inspect(context: Context, flags: Flags, names: list[str]) -> int:
         _show_list(context, whole, images, verbose=verbose)
         return 0
 
-    async def fetch() -> tuple[bytes | None, Iterable[ImageManifest]]:
-        async with opened(context, [reference], insecure=flags.on("insecure")) as remote:
-            return await remote.list(reference, whole=verbose)
-
-    found, parts = asyncio.run(fetch())
-    if found is None:
-        (manifest,) = parts
-        _show_image(context, manifest, verbose=verbose)
-    else:
-        _show_list(context, found, parts, verbose=verbose)
+    asyncio.run(_show_remote(context, flags, reference))
     return 0
+
+
+async def _show_remote(context: Context, flags: Flags, reference: Reference) -> None:
+    """Print an image or a list from its registry, without entries of unknown digest algorithms."""
+    verbose = flags.on("verbose")
+    async with open_registries(context, [reference] if flags.on("insecure") else ()) as remote:
+        repository, blob = await _find(remote, reference)
+        parsed = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
+        if not isinstance(parsed, Index):
+            _show_image(context, await _describe(str(reference), repository, blob), verbose=verbose)
+            return
+        images = []
+        for entry in parsed.manifests if verbose else ():
+            found = await fetch_manifest(repository, entry.digest, expected=entry)
+            name = f"{reference.name}:{reference.tag}@{entry.digest}"
+            images.append(await _describe(name, repository, found, entry.platform))
+    whole = document(msgspec.json.decode(blob.data, type=Listed).manifests)[1]
+    _show_list(context, whole, images, verbose=verbose)
 
 
 def _show_image(context: Context, manifest: ImageManifest, *, verbose: bool) -> None:
@@ -126,11 +165,21 @@ def push(context: Context, flags: Flags, names: list[str]) -> int:
     images = [(_reference(one.Ref), one) for one in lists.images(chosen)]
     if not images:
         raise NoSuchManifest(chosen)
+    for source, _ in images:
+        if source.domain != chosen.domain:
+            problem = "cannot use source images from a different registry than the target image"
+            raise Exit(1, f"{problem}: {source.domain} != {chosen.domain}")
 
     async def send() -> None:
-        async with opened(context, [chosen], insecure=flags.on("insecure")) as remote:
-            async for line in remote.push(chosen, images):
-                context.say(line)
+        async with open_registries(context, [chosen] if flags.on("insecure") else ()) as remote:
+            for source, image in images:
+                if source.name != chosen.name:
+                    digest = image.Descriptor.digest
+                    await remote.copy(digest, source, chosen)
+                    context.say(f"Pushed ref {chosen.name}@{digest} with digest: {digest}")
+            media_type, data = document(image.Descriptor for _, image in images)
+            await remote.put(chosen, data, media_type)
+            context.say(sha256_of(data))
 
     asyncio.run(send())
     if flags.on("purge"):

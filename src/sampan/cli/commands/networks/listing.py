@@ -5,10 +5,9 @@ from __future__ import annotations
 from sampan.cli.command import Command
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag
-from sampan.cli.human import label_heading, label_of, label_text, short_id
-from sampan.cli.naturally import natural_order
+from sampan.cli.human import label_heading, label_of, label_text, natural_order, short_id
 from sampan.cli.output import Listing
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 
@@ -54,8 +53,7 @@ def listing(*, full: bool) -> Listing:
 
 
 def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    filters = flags.filters()
-    query = [("filters", filters_text(filters))] if filters else []
+    query = encode_filters(flags.filters())
     networks = sorted(
         context.client.get("/networks", query), key=lambda network: natural_order(network["Name"])
     )

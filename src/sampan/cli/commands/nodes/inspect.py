@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from sampan.cli.command import Command, Exit
-from sampan.cli.commands.inspect import show
+from sampan.cli.command import Command
+from sampan.cli.commands.inspect import show_or_describe
 from sampan.cli.commands.nodes.verbs import path, resolved
 from sampan.cli.flags import Flag
 
@@ -21,12 +21,7 @@ def run(context: Context, flags: Flags, names: list[str]) -> int:
     def get(name: str) -> Any:
         return client.get(path(resolved(client, name)))
 
-    if not flags.on("pretty"):
-        return show(context, flags.text("format"), get, names)
-    if flags.text("format"):
-        raise Exit(1, "--format is incompatible with human friendly format")
-    context.out("".join(pretty(get(name)) for name in names))
-    return 0
+    return show_or_describe(context, flags, get, names, pretty)
 
 
 def pretty(node: dict[str, Any]) -> str:

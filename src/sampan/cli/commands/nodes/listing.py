@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.flags import Flag
-from sampan.cli.naturally import natural_order
+from sampan.cli.human import natural_order
 from sampan.cli.output import Listing
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -57,8 +57,7 @@ def listing(self_id: str, root: str, *, marks: bool) -> Listing:
 
 
 def run(context: Context, flags: Flags, _words: list[str]) -> int:
-    filters = flags.filters()
-    query = [("filters", filters_text(filters))] if filters else []
+    query = encode_filters(flags.filters())
     nodes = context.client.get("/nodes", query)
     if flags.on("quiet"):
         context.out("".join(node["ID"] + "\n" for node in nodes))

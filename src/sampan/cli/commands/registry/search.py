@@ -6,7 +6,7 @@ from sampan.cli.command import Command
 from sampan.cli.credentials import auth_header
 from sampan.cli.flags import Flag
 from sampan.cli.output import Listing
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 from sampan.lib.jsontext import decode
 
 TYPE_CHECKING = False
@@ -49,8 +49,7 @@ def run(context: Context, flags: Flags, arguments: list[str]) -> int:
     query = [("term", term)]
     if flags.given("limit"):
         query.append(("limit", flags.text("limit")))
-    if filters := flags.filters():
-        query.append(("filters", filters_text(filters)))
+    query += encode_filters(flags.filters())
     headers = {"X-Registry-Auth": auth_header(context, term)}
     found = decode(
         context.client.call("GET", "/images/search", query=query, headers=headers).read()

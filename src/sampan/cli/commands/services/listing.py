@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.flags import Flag
-from sampan.cli.human import SHORT_ID
-from sampan.cli.naturally import natural_order
+from sampan.cli.human import SHORT_ID, natural_order
 from sampan.cli.output import Listing
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -103,9 +102,7 @@ def listing() -> Listing:
 def show_services(
     context: Context, filters: dict[str, list[str]], *, quiet: bool, format_text: str
 ) -> int:
-    query = [("status", "true")]
-    if filters:
-        query.insert(0, ("filters", filters_text(filters)))
+    query = [*encode_filters(filters), ("status", "true")]
     services = context.client.get("/services", query)
     services.sort(key=lambda service: natural_order(service["Spec"]["Name"]))
     if quiet and format_text in {"", "table"}:

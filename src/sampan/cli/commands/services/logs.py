@@ -89,22 +89,12 @@ def _line(record: bytes, names: Names, flags: Flags) -> bytes:
 
 
 def _target(context: Context, name: str) -> tuple[str, dict[str, Any]]:
-    """Where the logs are, and the spec of the container."""
-    try:
-        service = context.client.get(path(name), [("insertDefaults", "false")])
-    except EngineError as error:
-        if error.status != 404:
-            raise
-    else:
-        container = service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
-        return path(name, "/logs"), container
-    try:
-        task = context.client.get(f"/tasks/{quote(name)}")
-    except EngineError as error:
-        if error.status != 404:
-            raise
-        raise Exit(1, f"no such task or service: {name}") from error
-    return f"/tasks/{quote(name)}/logs", task["Spec"].get("ContainerSpec") or {}
+    """Return the API path of a service's or task's logs, and its container spec. Raises Exit."""
+    if service := context.client.find(path(name), [("insertDefaults", "false")]):
+        return path(name, "/logs"), service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
+    if task := context.client.find(f"/tasks/{quote(name)}"):
+        return f"/tasks/{quote(name)}/logs", task["Spec"].get("ContainerSpec") or {}
+    raise Exit(1, f"no such task or service: {name}")
 
 
 def run(context: Context, flags: Flags, words: list[str]) -> int:

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+from sampan.cli.command import Command
+from sampan.cli.commands.inspect import show_or_describe
+from sampan.cli.commands.services.verbs import path
+from sampan.cli.flags import Flag
 from sampan.cli.human import seconds_of
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
+from sampan.errors import SampanError
 from sampan.lib.goduration import format_duration
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
+    from sampan.cli.context import Context
+    from sampan.cli.flags import Flags
     from sampan.client.api import Client
 
     Document = dict[str, Any]
@@ -212,3 +219,24 @@ def _health(health: Document | None) -> str:
     if test := health.get("Test"):
         text += "  Tests:\n" + "\n".join(f"\t Test = {word}" for word in test) + " \n"
     return text
+
+
+def run(context: Context, flags: Flags, names: list[str]) -> int:
+    def get(name: str) -> Any:
+        if (found := context.client.find(path(name), [("insertDefaults", "true")])) is None:
+            raise SampanError(f"Error: no such service: {name}")
+        return found
+
+    return show_or_describe(context, flags, get, names, lambda one: pretty(context.client, one))
+
+
+INSPECT = Command(
+    run,
+    "[OPTIONS] SERVICE [SERVICE...]",
+    flags=(
+        Flag("format", "f", "string", "Format output: json, or a Go template"),
+        Flag("pretty", "", "bool", "Print the information in a human friendly format"),
+    ),
+    least=1,
+    most=None,
+)

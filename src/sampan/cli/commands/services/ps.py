@@ -6,10 +6,9 @@ import time
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
-from sampan.cli.human import SHORT_ID, seconds_of, shorten
-from sampan.cli.naturally import natural_order
+from sampan.cli.human import SHORT_ID, natural_order, seconds_of, shorten
 from sampan.cli.output import Listing
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.lib.units import human_duration
@@ -141,7 +140,7 @@ def _indented(tasks: Iterable[Task], plain: dict[str, str], *, is_table: bool) -
 
 
 def list_tasks(context: Context, filters: dict[str, list[str]]) -> list[Task]:
-    query = [("filters", filters_text(filters))] if filters else []
+    query = encode_filters(filters)
     found: list[Task] = context.client.get("/tasks", query)
     return found
 
@@ -150,7 +149,7 @@ def of_services(context: Context, flags: Flags, names: list[str]) -> int:
     client, found, missing = context.client, [], []
     known: dict[str, dict[str, Any]] = {}
     for key in ("id", "name"):
-        for service in client.get("/services", [("filters", filters_text({key: names}))]):
+        for service in client.get("/services", encode_filters({key: names})):
             known[service["ID"]] = service
     for name in names:
         identifier = _chosen(name, list(known.values()))

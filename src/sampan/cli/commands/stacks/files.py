@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import sys
 
-from sampan.cli.command import Exit
+from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
 from sampan.compose.load.load import LoadOptions, load_project, load_tree
 from sampan.compose.load.text import read_yaml_text
+from sampan.compose.model.encode import to_yaml
+from sampan.compose.stack.rendered import stack_yaml
 from sampan.compose.stack.spec import refusal
 from sampan.lib.records import replace
 
@@ -18,6 +20,7 @@ if TYPE_CHECKING:
     from sampan.compose.model.model import Project
 
 FILES = Flag("compose-file", "c", "strings", 'Path to a Compose file, or "-" to read from stdin')
+NAME = "stack"  # a file of a stack has no name of its own
 
 
 def options_of(context: Context, flags: Flags, name: str) -> LoadOptions:
@@ -44,3 +47,23 @@ def load_stack(context: Context, flags: Flags, name: str, *, normalise: bool = T
         if "`version` is obsolete" not in warning:  # not here
             context.err(f"{warning}\n")
     return project
+
+
+def run(context: Context, flags: Flags, _words: list[str]) -> int:
+    if flags.on("skip-interpolation"):
+        options = replace(options_of(context, flags, NAME), interpolate=False, normalise=False)
+        context.out(to_yaml(load_tree(options).tree))
+        return 0
+    project = load_stack(context, flags, NAME, normalise=False)
+    context.out(to_yaml(stack_yaml(project, project.version)))
+    return 0
+
+
+CONFIG = Command(
+    run,
+    "[OPTIONS]",
+    flags=(
+        FILES,
+        Flag("skip-interpolation", "", "bool", "Skip interpolation and output only merged config"),
+    ),
+)

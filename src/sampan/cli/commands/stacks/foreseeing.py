@@ -83,12 +83,7 @@ def _has_other_content(context: Context, kind: str, body: Document, found: Docum
 def _services(context: Context, flags: Flags, project: Project) -> Iterator[Line]:
     def identify(kind: str, name: str) -> str:
         """What is to be made yet has no id."""
-        try:
-            return str(context.client.get(f"/{kind}s/{quote(name)}")["ID"])
-        except EngineError as error:
-            if error.status != 404:
-                raise
-            return ""
+        return str((context.client.find(f"/{kind}s/{quote(name)}") or {}).get("ID", ""))
 
     policy = flags.text("resolve-image")
     for spec, held, _ in wanted_services(context, project, policy, identify):

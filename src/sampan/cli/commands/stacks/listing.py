@@ -7,9 +7,9 @@ from sampan.cli.commands.services.listing import LIST_FLAGS, show_services
 from sampan.cli.commands.services.ps import TASK_FLAGS, list_tasks, show_tasks
 from sampan.cli.commands.stacks.wanted import of_stack
 from sampan.cli.flags import Flag
-from sampan.cli.naturally import natural_order
+from sampan.cli.human import natural_order
 from sampan.cli.output import Listing
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 from sampan.compose.stack.container import NAMESPACE
 
 TYPE_CHECKING = False
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def show_stacks(context: Context, flags: Flags, _words: list[str]) -> int:
-    query = [("filters", filters_text({"label": [NAMESPACE]}))]
+    query = encode_filters({"label": [NAMESPACE]})
     counts: dict[str, int] = {}
     for service in context.client.get("/services", query):
         name = service["Spec"]["Labels"][NAMESPACE]

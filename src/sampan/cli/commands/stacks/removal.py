@@ -7,7 +7,7 @@ import time
 from sampan.cli.command import Command
 from sampan.cli.commands.stacks.wanted import of_stack
 from sampan.cli.flags import Flag
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
 from sampan.compose.stack.container import NAMESPACE
 from sampan.errors import SampanError
@@ -60,10 +60,9 @@ def _remove(context: Context, kind: str, item: dict[str, Any]) -> bool:
 
 
 def _wait(context: Context, name: str) -> None:
-    filters = filters_text({"label": [f"{NAMESPACE}={name}"]})
+    query = encode_filters({"label": [f"{NAMESPACE}={name}"]})
     while any(
-        task["Status"].get("State") not in ENDED
-        for task in context.client.get("/tasks", [("filters", filters)])
+        task["Status"].get("State") not in ENDED for task in context.client.get("/tasks", query)
     ):
         time.sleep(PAUSE_S)
 

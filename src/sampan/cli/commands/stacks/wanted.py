@@ -6,8 +6,7 @@ import base64
 from pathlib import Path
 
 from sampan.cli.command import Exit
-from sampan.client.api import filters_text
-from sampan.client.errors import EngineError
+from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
 from sampan.compose.stack.container import NAMESPACE, scoped, stack_labels
 from sampan.compose.stack.differences import has_same_tasks
@@ -28,7 +27,7 @@ GLOBAL_NETWORKS = frozenset({"host", "none", "bridge"})
 
 def of_stack(context: Context, kind: str, name: str) -> list[Document]:
     """Objects of one kind (`services`, `networks`, ...) with the label of the stack."""
-    query = [("filters", filters_text({"label": [f"{NAMESPACE}={name}"]}))]
+    query = encode_filters({"label": [f"{NAMESPACE}={name}"]})
     found: list[Document] = context.client.get(f"/{kind}", query)
     return found
 
@@ -58,16 +57,13 @@ def missing_networks(context: Context, project: Project) -> dict[str, Network]:
 def _check_external(context: Context, name: str) -> None:
     if name in GLOBAL_NETWORKS:
         return
-    try:
-        found = context.client.get(f"/networks/{quote(name)}")
-    except EngineError as error:
-        if error.status != 404:
-            raise
+    found = context.client.find(f"/networks/{quote(name)}")
+    if found is None:
         raise Exit(
             1,
             f'network "{name}" is declared as external, but could not be found. You need to '
             "create a swarm-scoped network before the stack is deployed",
-        ) from error
+        )
     if found["Scope"] != "swarm":
         raise Exit(
             1,
@@ -92,12 +88,7 @@ def files_of(
         }
         if each.template_driver:
             body["Templating"] = {"Name": each.template_driver}
-        try:
-            yield body, context.client.get(f"/{kind}s/{quote(name)}")
-        except EngineError as error:
-            if error.status != 404:
-                raise
-            yield body, None
+        yield body, context.client.find(f"/{kind}s/{quote(name)}")
 
 
 def _content(project: Project, each: FileObject, name: str) -> bytes:

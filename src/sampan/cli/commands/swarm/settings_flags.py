@@ -60,19 +60,19 @@ SETTINGS = (
 )
 
 
+_MEMBERS = {
+    "task-history-limit": ("Orchestration", "TaskHistoryRetentionLimit"),
+    "dispatcher-heartbeat": ("Dispatcher", "HeartbeatPeriod"),
+    "cert-expiry": ("CAConfig", "NodeCertExpiry"),
+    "external-ca": ("CAConfig", "ExternalCAs"),
+    "max-snapshots": ("Raft", "KeepOldSnapshots"),
+    "snapshot-interval": ("Raft", "SnapshotInterval"),
+    "autolock": ("EncryptionConfig", "AutoLockManagers"),
+}
+
+
 def lay_over(spec: dict[str, Any], flags: Flags) -> None:
-    """Sets what the flags say in a swarm's spec."""
-    if flags.given("task-history-limit"):
-        spec["Orchestration"]["TaskHistoryRetentionLimit"] = flags.number("task-history-limit")
-    if flags.given("dispatcher-heartbeat"):
-        spec["Dispatcher"]["HeartbeatPeriod"] = flags.number("dispatcher-heartbeat")
-    if flags.given("cert-expiry"):
-        spec["CAConfig"]["NodeCertExpiry"] = flags.number("cert-expiry")
-    if flags.given("external-ca"):
-        spec["CAConfig"]["ExternalCAs"] = flags.objects("external-ca")
-    if flags.given("max-snapshots"):
-        spec["Raft"]["KeepOldSnapshots"] = flags.number("max-snapshots")
-    if flags.given("snapshot-interval"):
-        spec["Raft"]["SnapshotInterval"] = flags.number("snapshot-interval")
-    if flags.given("autolock"):
-        spec["EncryptionConfig"]["AutoLockManagers"] = flags.on("autolock")
+    """Write the values of the flags that were given into a swarm's spec."""
+    for name, (section, key) in _MEMBERS.items():
+        if flags.given(name):
+            spec[section][key] = flags.value(name)

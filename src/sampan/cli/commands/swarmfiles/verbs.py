@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.inspect import show
+from sampan.cli.commands.inspect import show_or_describe
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag
-from sampan.cli.human import age, label_heading, label_of, label_text, seconds_of, utc_text
-from sampan.cli.naturally import natural_order
+from sampan.cli.human import (
+    age,
+    label_heading,
+    label_of,
+    label_text,
+    natural_order,
+    seconds_of,
+    utc_text,
+)
 from sampan.cli.output import Listing
 from sampan.cli.runflags.checks import label
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
 
 TYPE_CHECKING = False
@@ -90,16 +97,10 @@ class Kind:
         def get(name: str) -> Any:
             return context.client.get(self.path(name))
 
-        if not flags.on("pretty"):
-            return show(context, flags.text("format"), get, names)
-        if flags.text("format"):
-            raise Exit(1, "--format is incompatible with human friendly format")
-        context.out("".join(pretty(get(name), self.name) for name in names))
-        return 0
+        return show_or_describe(context, flags, get, names, lambda one: pretty(one, self.name))
 
     def show_all(self, context: Context, flags: Flags, _words: list[str]) -> int:
-        filters = flags.filters()
-        query = [("filters", filters_text(filters))] if filters else []
+        query = encode_filters(flags.filters())
         items = context.client.get(f"/{self.name}s", query)
         items.sort(key=lambda item: natural_order(item["Spec"]["Name"]))
         if flags.on("quiet"):

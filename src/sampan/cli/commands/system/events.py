@@ -7,7 +7,7 @@ import sys
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
 from sampan.cli.output import TEMPLATE_STATUS, render, unescape
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 from sampan.errors import InvalidArgument
 from sampan.lib.jsontext import encode
 
@@ -96,8 +96,7 @@ def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
     query = [
         (name, moment_text(flags.text(name))) for name in ("since", "until") if flags.text(name)
     ]
-    if filters := flags.filters():
-        query.append(("filters", filters_text(filters)))
+    query += encode_filters(flags.filters())
     format_text = flags.text("format")
     template = _template(format_text)
     response = context.client.call("GET", "/events", query=query)

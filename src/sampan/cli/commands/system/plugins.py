@@ -6,7 +6,7 @@ from sampan.cli.command import Command
 from sampan.cli.flags import Flag
 from sampan.cli.human import short_id
 from sampan.cli.output import Listing
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -17,8 +17,7 @@ if TYPE_CHECKING:
 
 
 def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    filters = flags.filters()
-    query = [("filters", filters_text(filters))] if filters else []
+    query = encode_filters(flags.filters())
     plugins = context.client.get("/plugins", query) or []
     columns: dict[str, Any] = {
         "ID": ("ID", lambda item: short_id(item["Id"])),

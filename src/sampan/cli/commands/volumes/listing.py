@@ -6,7 +6,7 @@ from sampan.cli.command import Command
 from sampan.cli.flags import Flag
 from sampan.cli.human import label_heading, label_of, label_text
 from sampan.cli.output import Listing
-from sampan.client.api import filters_text
+from sampan.client.api import encode_filters
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -48,8 +48,7 @@ def listing(fields: tuple[str, ...] = ("Driver", "Name")) -> Listing:
 
 
 def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    filters = flags.filters()
-    query = [("filters", filters_text(filters))] if filters else []
+    query = encode_filters(flags.filters())
     volumes = context.client.get("/volumes", query).get("Volumes") or []
     volumes.sort(key=lambda volume: volume["Name"])
     format_text = flags.text("format")
