@@ -57,7 +57,7 @@ def _is_compose_file(word: str) -> bool:
 
 
 def _source(context: Context, flags: Flags, names: list[str]) -> Source:
-    from sampan.compose.convert.loading import load
+    from sampan.compose.convert.source import load
     from sampan.compose.load.load import LoadOptions
 
     files = [*flags.items("file"), *filter(_is_compose_file, names)]

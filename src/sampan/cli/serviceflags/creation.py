@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Exit
 from sampan.cli.runflags.keyvalues import environment
-from sampan.cli.serviceflags.resolving import file_references
+from sampan.cli.serviceflags.references import file_references
 from sampan.cli.serviceflags.shared import (
     capabilities,
     note_ports,

@@ -11,8 +11,10 @@ from contextlib import suppress
 from functools import partial
 
 from sampan.compose.api import EngineApi, Json
+from sampan.compose.apply.batch import Pair, find_pairs, follow
 from sampan.compose.apply.conditions import Waiting, is_waited_for
 from sampan.compose.apply.containers import Containers
+from sampan.compose.apply.create_inputs import Inherited, Surroundings
 from sampan.compose.apply.hooks import Heard, run_hooks, stop
 from sampan.compose.apply.injection import inject
 from sampan.compose.apply.mounts import name_images_by_id
@@ -20,8 +22,6 @@ from sampan.compose.apply.parallel import UNLIMITED, Step, run_steps
 from sampan.compose.apply.progress import Progress, Reporter, container_subject, report_step
 from sampan.compose.apply.references import hash_of, resolved
 from sampan.compose.apply.resources import network_body, volume_body
-from sampan.compose.apply.surroundings import Inherited, Surroundings
-from sampan.compose.apply.together import Pair, find_pairs, follow
 from sampan.compose.apply.translate import create_body, image_name
 from sampan.compose.model.model import Project, Service
 from sampan.compose.plan.actions import Action, Kind, Plan, Subject

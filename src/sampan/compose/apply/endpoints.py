@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from sampan.compose.apply.surroundings import Surroundings
+    from sampan.compose.apply.create_inputs import Surroundings
     from sampan.compose.model.attributes import NetworkAttachment
     from sampan.compose.model.model import Project, Service
 

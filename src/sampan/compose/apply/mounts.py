@@ -16,7 +16,7 @@ from sampan.lib.records import Record, replace
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from sampan.compose.apply.surroundings import Inherited
+    from sampan.compose.apply.create_inputs import Inherited
     from sampan.compose.model.attributes import BindOptions, FileReference, VolumeMount
     from sampan.compose.model.model import FileObject, Project, Service
 

@@ -9,7 +9,7 @@ from os.path import normpath
 from pathlib import Path
 from typing import Any
 
-from sampan.compose.apply.surroundings import Surroundings
+from sampan.compose.apply.create_inputs import Surroundings
 from sampan.compose.apply.translate import Json, create_body
 from sampan.compose.load.canonical import parse_ports
 from sampan.compose.load.decode import decode

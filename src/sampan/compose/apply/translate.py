@@ -8,10 +8,10 @@ swarm or on this engine are refused here with their name.
 from collections.abc import Mapping
 from typing import Any
 
+from sampan.compose.apply.create_inputs import Surroundings
 from sampan.compose.apply.endpoints import endpoints, legacy_links
 from sampan.compose.apply.limits import blkio, device_requests, devices, limits, ulimits
 from sampan.compose.apply.mounts import Mounts, translate_mounts
-from sampan.compose.apply.surroundings import Surroundings
 from sampan.compose.model.labels import REPLACE, container_labels
 from sampan.compose.model.model import Project, Service
 from sampan.errors import InvalidArgument, Unsupported

@@ -13,7 +13,13 @@ from sampan.compose.convert.ecs_linux import linux_parameters
 from sampan.compose.convert.ecs_volumes import TaskVolumes
 from sampan.compose.convert.quantities import mebibytes, whole_seconds
 from sampan.compose.convert.report import Report, filled
-from sampan.compose.convert.wants import LIMIT_KEYS, health_test, limits, restart, runs_to_the_end
+from sampan.compose.convert.settings import (
+    LIMIT_KEYS,
+    health_test,
+    limits,
+    restart,
+    runs_to_the_end,
+)
 from sampan.compose.model.model import Project, Service
 
 HANDLED = (

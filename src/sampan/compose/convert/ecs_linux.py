@@ -4,7 +4,7 @@ from typing import Any
 
 from sampan.compose.convert.quantities import mebibytes
 from sampan.compose.convert.report import Report, filled
-from sampan.compose.convert.wants import tmpfs_options
+from sampan.compose.convert.settings import tmpfs_options
 from sampan.compose.model.model import Service
 from sampan.compose.model.scalars import Bytes
 from sampan.errors import InvalidArgument

@@ -10,7 +10,7 @@ import re
 from typing import Any
 
 from sampan.compose.convert.report import Report, filled
-from sampan.compose.convert.wants import lost_mount_settings
+from sampan.compose.convert.settings import lost_mount_settings
 from sampan.compose.model.model import Project, Service, Volume
 
 _NOT_NAME = re.compile(r"[^A-Za-z0-9_-]+")

@@ -17,7 +17,7 @@ from sampan.compose.convert.kubernetes_security import HANDLED as SECURITY_KEYS
 from sampan.compose.convert.kubernetes_volumes import claims
 from sampan.compose.convert.kubernetes_workload import workload
 from sampan.compose.convert.report import Report, Source
-from sampan.compose.convert.wants import LIMIT_KEYS
+from sampan.compose.convert.settings import LIMIT_KEYS
 from sampan.compose.model.model import Service
 
 HANDLED = (

@@ -8,7 +8,7 @@ from sampan.compose.convert.kubernetes_scope import Manifest, Scope
 from sampan.compose.convert.names import is_variable, literal
 from sampan.compose.convert.quantities import cpu, memory, whole_seconds
 from sampan.compose.convert.report import Report, filled
-from sampan.compose.convert.wants import (
+from sampan.compose.convert.settings import (
     INTERVAL_NS,
     RETRIES,
     START_INTERVAL_NS,

@@ -9,7 +9,7 @@
 from sampan.compose.convert.kubernetes_scope import NODE_PORT, Manifest, Scope
 from sampan.compose.convert.names import dns_label
 from sampan.compose.convert.report import filled
-from sampan.compose.convert.wants import runs_to_the_end
+from sampan.compose.convert.settings import runs_to_the_end
 from sampan.compose.model.attributes import Port
 from sampan.compose.model.model import Service
 

@@ -15,7 +15,7 @@ from sampan.compose.convert.kubernetes_scope import Manifest, Scope
 from sampan.compose.convert.names import Names
 from sampan.compose.convert.quantities import memory
 from sampan.compose.convert.report import filled
-from sampan.compose.convert.wants import lost_mount_settings, tmpfs_options
+from sampan.compose.convert.settings import lost_mount_settings, tmpfs_options
 from sampan.compose.model.attributes import FileReference, VolumeMount
 from sampan.compose.model.model import Service, Volume
 from sampan.compose.model.scalars import Bytes

@@ -16,7 +16,7 @@ from sampan.compose.convert.kubernetes_volumes import PodVolumes, alone
 from sampan.compose.convert.names import dns_label, is_label_key, is_label_value
 from sampan.compose.convert.quantities import whole_seconds
 from sampan.compose.convert.report import Report, filled
-from sampan.compose.convert.wants import restart, runs_to_the_end
+from sampan.compose.convert.settings import restart, runs_to_the_end
 from sampan.compose.model.attributes import UpdateConfig
 from sampan.compose.model.model import Service
 

@@ -17,7 +17,7 @@ from sampan.compose.apply.translate import image_name
 from sampan.compose.model.labels import PROJECT, SERVICE
 from sampan.compose.model.model import Project
 from sampan.compose.plan.actions import Action, Kind, Plan, Subject, ids
-from sampan.compose.plan.labelled import labelled_project
+from sampan.compose.plan.from_labels import labelled_project
 from sampan.compose.plan.observe import ObservedContainer, list_containers, network_of, volume_of
 from sampan.lib.records import Record
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from sampan.cli import converging
+from sampan.cli.commands.services import convergence
 from unit.cli.commands.service import NODE, SERVICE, TASK, variant
 
 
@@ -12,8 +12,8 @@ from unit.cli.commands.service import NODE, SERVICE, TASK, variant
 def quickly(monkeypatch):
     """A clock of its own for the display: a look takes a second."""
     now = [0.0]
-    monkeypatch.setattr(converging.time, "monotonic", lambda: now[0])
-    monkeypatch.setattr(converging.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
+    monkeypatch.setattr(convergence.time, "monotonic", lambda: now[0])
+    monkeypatch.setattr(convergence.time, "sleep", lambda _: now.__setitem__(0, now[0] + 1))
 
 
 def test_waiting_shows_how_far_the_service_is(sampan, engine, registry, quickly):

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
+from sampan.compose.apply.create_inputs import Inherited, Surroundings
 from sampan.compose.apply.mounts import ExternalFile
 from sampan.compose.apply.oneoff import OneOff, changed_service, oneoff_body
 from sampan.compose.apply.references import NothingToShare, hash_of, resolved
-from sampan.compose.apply.surroundings import Inherited, Surroundings
 from sampan.compose.apply.translate import NotHonoured, create_body
 from sampan.compose.model.attributes import (
     BindOptions,

@@ -4,7 +4,7 @@ import pytest
 
 from sampan.compose.convert.ecs import ecs
 from sampan.compose.convert.ecs_container import HANDLED, REASONS
-from sampan.compose.convert.loading import load
+from sampan.compose.convert.source import load
 from sampan.compose.load.load import LoadOptions
 from sampan.compose.model.model import Service
 

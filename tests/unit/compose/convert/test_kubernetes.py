@@ -5,8 +5,8 @@ import base64
 import pytest
 
 from sampan.compose.convert.kubernetes import HANDLED, REASONS, kubernetes
-from sampan.compose.convert.loading import load
 from sampan.compose.convert.names import Names, dns_label, literal
+from sampan.compose.convert.source import load
 from sampan.compose.load.load import LoadOptions
 from sampan.compose.model.model import Service
 

@@ -11,11 +11,11 @@ import sys
 import tempfile
 from pathlib import Path
 
-from sampan.cli.baking.attributes import Overrides
-from sampan.cli.baking.bakefile import BakeFile
-from sampan.cli.baking.entitlements import list_missing, list_privileges, read_grants
-from sampan.cli.baking.services import read_services
-from sampan.cli.baking.words import HERE, TARGET, list_words, order, place, tidy
+from sampan.cli.bake.attributes import Overrides
+from sampan.cli.bake.bakefile import BakeFile
+from sampan.cli.bake.compose_files import read_services
+from sampan.cli.bake.entitlements import list_missing, list_privileges, read_grants
+from sampan.cli.bake.targets import HERE, TARGET, list_words, order, place, tidy
 from sampan.cli.building.sources import REMOTE
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON, check_builder

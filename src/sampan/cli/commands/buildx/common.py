@@ -20,7 +20,7 @@ COMMON = (BUILDER, DEBUG)
 def check_builder(context: Context, flags: Flags) -> None:
     """A name that isn't there may be that of another machine. Raises NotFound."""
     if name := flags.text("builder") or context.environment.get("BUILDX_BUILDER", ""):
-        from sampan.cli.builders import Builders
+        from sampan.cli.commands.buildx.instances import Builders
 
         Builders(context).check(name)
 

@@ -1,10 +1,10 @@
-"""`buildx build|create|rm|use|version`; see cli/builders.py for what a builder is."""
+"""`buildx build|create|rm|use|version`; instances.py says what a builder is here."""
 
 from __future__ import annotations
 
-from sampan.cli.builders import Builders
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT
+from sampan.cli.commands.buildx.instances import Builders
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag
 

@@ -12,7 +12,6 @@ from typing import Any
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
-from sampan.client.exchange import quote
 from sampan.compose.apply.translate import image_name
 from sampan.compose.load.consistency import check_names
 from sampan.compose.load.interpolate import variables
@@ -284,6 +283,7 @@ def pinned_tree(tree: dict[str, Any], context: Context) -> dict[str, Any]:
 def pin(image: str, context: Context) -> str:
     """The canonical name with tag and digest. Raises EngineError."""
     from sampan.cli.credentials import auth_header
+    from sampan.client.exchange import quote
     from sampan.oci.digest import parse_digest
     from sampan.oci.reference import parse_reference
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.converging import CHANGES_STATUS, removes_orphans
-from sampan.cli.commands.compose.selecting import check_services
+from sampan.cli.commands.compose.convergence import CHANGES_STATUS, removes_orphans
+from sampan.cli.commands.compose.selection import check_services
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.plan.down import ALL, LOCAL, Down, DownOptions, look, plan_down

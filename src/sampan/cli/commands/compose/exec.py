@@ -6,7 +6,7 @@ import sys
 
 from sampan.cli.attachment import Detached, Session, stay_attached
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.selecting import one_container
+from sampan.cli.commands.compose.selection import one_container
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 

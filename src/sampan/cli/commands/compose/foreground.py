@@ -14,7 +14,7 @@ from fnmatch import fnmatchcase
 from functools import partial
 from queue import Empty
 
-from sampan.cli.commands.compose.converging import prepare_plan
+from sampan.cli.commands.compose.convergence import prepare_plan
 from sampan.compose.api import Query
 from sampan.compose.apply.lifecycle import Lifecycle, dependency_map, in_order
 from sampan.compose.apply.logs import STDERR, LogPrinter, copy_logs, logs_query, read_streams

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.selecting import containers_of, known_project
+from sampan.cli.commands.compose.selection import containers_of, known_project
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.apply.conditions import Member, Waiting

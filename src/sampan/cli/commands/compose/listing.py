@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.selecting import containers_of
+from sampan.cli.commands.compose.selection import containers_of
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.commands.volumes.listing import listing as make_volume_listing
 from sampan.cli.flags import Flag

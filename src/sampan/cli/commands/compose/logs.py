@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.commands.compose.foreground import GRACE_S, Reader, start_reader
-from sampan.cli.commands.compose.selecting import containers_of
+from sampan.cli.commands.compose.selection import containers_of
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.client.errors import EngineError

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.selecting import check_services, one_container
+from sampan.cli.commands.compose.selection import check_services, one_container
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.commands.containers.listing import (
     command_text,

@@ -7,11 +7,12 @@ import sys
 
 from sampan.cli.attachment import Detached, stay_attached
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.converging import converge, wanted
+from sampan.cli.commands.compose.convergence import converge, wanted
 from sampan.cli.commands.compose.display import Quiet
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.apply.conditions import Waiting
+from sampan.compose.apply.create_inputs import Surroundings
 from sampan.compose.apply.injection import inject
 from sampan.compose.apply.oneoff import (
     SLUG_BYTES,
@@ -21,7 +22,6 @@ from sampan.compose.apply.oneoff import (
     oneoff_body,
 )
 from sampan.compose.apply.references import hash_of, resolved
-from sampan.compose.apply.surroundings import Surroundings
 from sampan.compose.apply.translate import image_name
 from sampan.compose.load.selection import NoSuchService
 from sampan.compose.plan.observe import observe_images

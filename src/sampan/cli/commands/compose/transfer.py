@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.imaging import CliImages, read_progress
+from sampan.cli.commands.compose.image_provider import CliImages, read_progress
 from sampan.cli.commands.compose.verb import Verb
-from sampan.cli.commands.images.pull import request_push
+from sampan.cli.commands.images.transfer import request_push
 from sampan.cli.flags import Flag
 from sampan.cli.references import split
 from sampan.compose.apply.parallel import gather

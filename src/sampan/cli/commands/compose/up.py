@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.converging import (
+from sampan.cli.commands.compose.convergence import (
     SHARED_FLAGS,
     converge,
     counts,

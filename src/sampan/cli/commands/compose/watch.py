@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from sampan.cli.commands.compose.converging import (
+from sampan.cli.commands.compose.convergence import (
     SHARED_FLAGS,
     converge,
     wanted,
@@ -16,7 +16,7 @@ from sampan.cli.flags import Flag, Flags
 from sampan.client.api import encode_filters
 from sampan.compose.apply.hooks import run_hooks
 from sampan.compose.apply.lifecycle import Lifecycle
-from sampan.compose.apply.watching import SYNCS, reactions, rules_of
+from sampan.compose.apply.watch_rules import SYNCS, reactions, rules_of
 from sampan.compose.model.labels import PROJECT
 from sampan.compose.plan.images import ImageChoice
 from sampan.compose.plan.observe import list_containers
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.compose.apply.watching import Reaction, Rule
+    from sampan.compose.apply.watch_rules import Reaction, Rule
     from sampan.compose.model.model import Project
     from sampan.compose.plan.observe import ObservedContainer
 
@@ -196,7 +196,7 @@ def _files(rule: Rule) -> list[Path]:
 
 
 def _packed(files: Mapping[Path, str]) -> Iterator[bytes]:
-    from sampan.cli.tarring import END, Packer
+    from sampan.cli.tarwriter import END, Packer
 
     packer = Packer(owner=(0, 0))
     for path, target in sorted(files.items()):

@@ -7,8 +7,7 @@ import posixpath
 import sys
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.containers.lifecycle import path as api_path
-from sampan.cli.copying import (
+from sampan.cli.commands.containers.cp_paths import (
     ContainerPath,
     Source,
     Target,
@@ -18,6 +17,7 @@ from sampan.cli.copying import (
     renamed,
     split_spec,
 )
+from sampan.cli.commands.containers.lifecycle import path as api_path
 from sampan.cli.flags import Flag
 from sampan.client.errors import EngineError
 
@@ -113,7 +113,7 @@ def _unpack(response: Response, source: Source, target: Target, *, keep_owner: b
 
 def _pack(source: Source, name: str, *, follow: bool) -> Iterator[bytes]:
     """The local source as an archive whose root is called `name` ("" keeps its own name)."""
-    from sampan.cli.tarring import END, Packer
+    from sampan.cli.tarwriter import END, Packer
 
     packer = Packer()
     root = name or source.base

@@ -11,7 +11,7 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import PROGRAM, Command, Exit
-from sampan.cli.creating import body_of, create
+from sampan.cli.commands.containers.creation import body_of, create
 from sampan.cli.flags import Flag
 from sampan.cli.runflags.table import SHARED
 from sampan.client.errors import EngineError
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from sampan.cli.attachment import ExitWait
-    from sampan.cli.attended import AttendedRun
+    from sampan.cli.commands.containers.attended import AttendedRun
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
 
@@ -98,7 +98,7 @@ class _Asking:
     def _attend(self, query: list[tuple[str, str]]) -> Any:
         query = [*query, *self._query]
         hijacked = self._client.hijack("/sampan/run", query, self._body, _load_the_rest)
-        from sampan.cli.attended import AttendedRun
+        from sampan.cli.commands.containers.attended import AttendedRun
 
         self.attended = AttendedRun(self._client, hijacked)
         return self.attended.hear()
@@ -106,7 +106,7 @@ class _Asking:
 
 def _load_the_rest() -> None:
     """What is only needed once the engine has answered."""
-    import sampan.cli.attended  # noqa: F401 - loads it
+    import sampan.cli.commands.containers.attended  # noqa: F401 - loads it
 
 
 def _streams(body: dict[str, Any]) -> list[str]:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON
-from sampan.cli.commands.imagetools.combining import Combined, Entry, combine, read_annotation
+from sampan.cli.commands.imagetools.index import Combined, Entry, combine, read_annotation
 from sampan.cli.commands.imagetools.remote import Images, open_registries
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags

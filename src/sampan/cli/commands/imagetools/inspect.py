@@ -10,7 +10,7 @@ from typing import Any
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON
-from sampan.cli.commands.imagetools.combining import REFERENCE_DIGEST, is_index, platform_of
+from sampan.cli.commands.imagetools.index import REFERENCE_DIGEST, is_index, platform_of
 from sampan.cli.commands.imagetools.remote import open_registries
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags

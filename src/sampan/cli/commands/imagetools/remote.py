@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import msgspec
 
-from sampan.cli.commands.imagetools.combining import Entry, Source
+from sampan.cli.commands.imagetools.index import Entry, Source
 from sampan.cli.context import Context
 from sampan.cli.credentials import credentials_for
 from sampan.lib.jsontext import NotJson, decode

@@ -60,14 +60,14 @@ def wait_for(context: Context, flags: Flags, service_id: str) -> None:
     """The display of progress, unless --detach."""
     if flags.on("detach"):
         return
-    from sampan.cli.converging import wait_until_converged
+    from sampan.cli.commands.services.convergence import wait_until_converged
 
     wait_until_converged(context, service_id, quiet=flags.on("quiet"))
 
 
 def create(context: Context, flags: Flags, words: list[str]) -> int:
     from sampan.cli.serviceflags.creation import service_spec
-    from sampan.cli.serviceflags.resolving import auth_headers, pin_image
+    from sampan.cli.serviceflags.references import auth_headers, pin_image
 
     spec = service_spec(context.client, flags, words)
     note = "" if flags.on("no-resolve-image") else pin_image(context, spec)
@@ -91,8 +91,8 @@ def update(context: Context, flags: Flags, words: list[str]) -> int:
             raise Exit(1, "other flags may not be combined with --rollback")
         query.append(("rollback", "previous"))
     else:
-        from sampan.cli.serviceflags.changing import change
-        from sampan.cli.serviceflags.resolving import auth_headers, pin_image
+        from sampan.cli.serviceflags.references import auth_headers, pin_image
+        from sampan.cli.serviceflags.update import change
 
         change(context.client, spec, flags)
         if flags.given("image") and not flags.on("no-resolve-image"):

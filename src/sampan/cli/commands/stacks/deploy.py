@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.verbs import path, post
+from sampan.cli.commands.stacks.dry_run import show_plan
 from sampan.cli.commands.stacks.files import FILES, load_stack
-from sampan.cli.commands.stacks.foreseeing import show_plan
-from sampan.cli.commands.stacks.wanted import (
+from sampan.cli.commands.stacks.objects import (
     files_of,
     missing_networks,
     unwanted_services,
@@ -60,7 +60,7 @@ def run(context: Context, flags: Flags, words: list[str]) -> int:
         _make_files(context, project, kind)
     changed = _make_services(context, flags, project, policy)
     if not flags.on("detach"):
-        from sampan.cli.converging import wait_until_converged
+        from sampan.cli.commands.services.convergence import wait_until_converged
 
         for identifier in changed:
             wait_until_converged(context, identifier, quiet=flags.on("quiet"))
@@ -113,7 +113,7 @@ def _make_files(context: Context, project: Project, kind: str) -> None:
 
 def _make_services(context: Context, flags: Flags, project: Project, policy: str) -> list[str]:
     """Ids of what was made or changed."""
-    from sampan.cli.serviceflags.resolving import auth_headers
+    from sampan.cli.serviceflags.references import auth_headers
 
     identifiers: dict[tuple[str, str], str] = {}
 

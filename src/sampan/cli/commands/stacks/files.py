@@ -9,7 +9,7 @@ from sampan.cli.flags import Flag
 from sampan.compose.load.load import LoadOptions, load_project, load_tree
 from sampan.compose.load.text import read_yaml_text
 from sampan.compose.model.encode import to_yaml
-from sampan.compose.stack.rendered import stack_yaml
+from sampan.compose.stack.config import stack_yaml
 from sampan.compose.stack.spec import refusal
 from sampan.lib.records import replace
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.listing import LIST_FLAGS, show_services
 from sampan.cli.commands.services.ps import TASK_FLAGS, list_tasks, show_tasks
-from sampan.cli.commands.stacks.wanted import of_stack
+from sampan.cli.commands.stacks.objects import of_stack
 from sampan.cli.flags import Flag
 from sampan.cli.human import natural_order
 from sampan.cli.output import Listing

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from sampan.cli.command import Command
-from sampan.cli.commands.stacks.wanted import of_stack
+from sampan.cli.commands.stacks.objects import of_stack
 from sampan.cli.flags import Flag
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote

@@ -1,0 +1,1 @@
+"""Bake files: HCL and JSON files that describe several builds."""

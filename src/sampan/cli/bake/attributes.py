@@ -1,0 +1,215 @@
+"""Attributes of a bake file's target: what form their values have, what is inherited, `--set`."""
+
+from __future__ import annotations
+
+from fnmatch import fnmatchcase
+
+from sampan.cli.bake.values import BadHcl, to_boolean, to_list, to_object, to_text
+from sampan.cli.building.fields import pairs
+from sampan.errors import InvalidArgument, NotFound
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
+    from typing import Any
+
+    Target = dict[str, Any]
+
+
+class UnknownTarget(NotFound):
+    def __init__(self, name: str) -> None:
+        super().__init__(f"failed to find target {name}")
+
+
+def _read_texts(value: object) -> list[str]:
+    texts = [to_text(item) for item in to_list(value) if item is not None]
+    return [text for text in dict.fromkeys(texts) if text]
+
+
+def _read_members(value: object) -> dict[str, str]:
+    members = to_object(value).items()
+    return {name: to_text(member) for name, member in members if member is not None}
+
+
+def _read_items(plain: Callable[[str], dict[str, Any]]) -> Callable[[object], list[Target]]:
+    """Items are objects or texts such as `type=registry,ref=x`; `plain` reads one without `=`."""
+
+    def read_item(item: object) -> dict[str, Any]:
+        if isinstance(item, dict):
+            return {
+                key: value if isinstance(value, list) else to_text(value)
+                for key, value in item.items()
+                if value is not None
+            }
+        text = to_text(item)
+        try:
+            return pairs(text) if "=" in text else plain(text)
+        except ValueError as error:
+            raise BadHcl(str(error)) from error
+
+    return lambda value: _drop_repeated(read_item(item) for item in to_list(value) if item != "")
+
+
+def _read_agent(item: object) -> dict[str, Any]:
+    if isinstance(item, dict):
+        return item
+    name, equals, paths = to_text(item).partition("=")
+    return {"id": name, "paths": paths.split(",")} if equals else {"id": name}
+
+
+def _drop_repeated(items: Iterable[Any]) -> list[Any]:
+    found: list[Any] = []
+    found += (item for item in items if item not in found)
+    return found
+
+
+def _read_cache(text: str) -> dict[str, str]:
+    return {"type": "registry", "ref": text}
+
+
+def _read_output(text: str) -> dict[str, str]:
+    return {"type": "tar" if text == "-" else "local", "dest": text}
+
+
+def _refuse(text: str) -> dict[str, str]:
+    raise ValueError(f"invalid value {text}")
+
+
+def _read_secrets(value: object) -> list[Target]:
+    found = _read_items(_refuse)(value)
+    return [
+        {"src" if key == "source" else key: text for key, text in item.items() if key != "type"}
+        if item.get("type") != "env" or "env" in item
+        else {"id": item["id"], "env": item.get("src") or item["id"]}
+        for item in found
+    ]
+
+
+_read_caches = _read_items(_read_cache)
+_read_policies = _read_items(_refuse)
+
+
+def _read_attestations(value: object) -> list[Target]:
+    """One of each type, the last one."""
+    return list({item.get("type"): item for item in _read_policies(value)}.values())
+
+
+# In the order in which `--print` has them
+FORMS: dict[str, Callable[[object], Any]] = {
+    "description": to_text,
+    "inherits": _read_texts,
+    "annotations": _read_texts,
+    "attest": _read_attestations,
+    "context": to_text,
+    "contexts": _read_members,
+    "dockerfile": to_text,
+    "dockerfile-inline": to_text,
+    "args": _read_members,
+    "labels": _read_members,
+    "tags": _read_texts,
+    "cache-from": _read_caches,
+    "cache-to": _read_caches,
+    "target": to_text,
+    "secret": _read_secrets,
+    "ssh": lambda value: _drop_repeated(_read_agent(item) for item in to_list(value)),
+    "platforms": _read_texts,
+    "output": _read_items(_read_output),
+    "pull": to_boolean,
+    "no-cache": to_boolean,
+    "network": to_text,
+    "no-cache-filter": _read_texts,
+    "shm-size": to_text,
+    "ulimits": _read_texts,
+    "call": to_text,
+    "entitlements": _read_texts,
+    "extra-hosts": _read_members,
+    "resources": _read_members,
+    "policy": _read_policies,
+}
+_OBJECTS = frozenset(key for key, form in FORMS.items() if form is _read_members)
+LISTS = (
+    FORMS.keys() - _OBJECTS - {key for key, form in FORMS.items() if form in (to_text, to_boolean)}
+)
+# Lists that are added to what is inherited; the others take its place
+_ADDED = LISTS - {"inherits", "platforms", "tags", "cache-to", "output"}
+_OTHER_NAMES = {"platform": "platforms", "secrets": "secret"}  # in --set
+
+
+def read_attribute(key: str, value: object) -> Any:
+    """The value of one of FORMS as `--print` shows it; None stays. Raises BadHcl."""
+    try:
+        return None if value is None else FORMS[key](value)
+    except BadHcl as error:
+        raise BadHcl(f"{key}: {error.message}") from error
+
+
+def lay_over(found: Target, more: Mapping[str, Any]) -> None:
+    """Change `found` to what a target is that inherits it and has `more` of its own."""
+    for key, value in more.items():
+        if key in _OBJECTS and value is not None:
+            found[key] = {**found.get(key, {}), **value}
+        elif key in _ADDED and value is not None:
+            found[key] = read_attribute(key, [*found.get(key, []), *value])
+        elif value is not None:
+            found[key] = value
+
+
+class Overrides:
+    """What `--set PATTERN.KEY[.NAME][+]=VALUE` changes, by target; a key's values are joined."""
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self._environment = environment
+        self._found: dict[str, dict[str, tuple[list[str], bool]]] = {}
+
+    def add(self, word: str, targets: Iterable[str]) -> None:
+        """Raises InvalidArgument, UnknownTarget."""
+        path, equals, value = word.partition("=")
+        pattern, dot, key = path.removesuffix("+").partition(".")
+        if not dot or not (equals or key.startswith("args.")):
+            raise InvalidArgument(f"invalid override {word}: expected target.name=value")
+        matching = [target for target in targets if fnmatchcase(target, pattern)]
+        if not matching:
+            raise UnknownTarget(pattern)
+        if not equals:
+            name = key.partition(".")[2]
+            if name not in self._environment:
+                return
+            value = self._environment[name]
+        for target in matching:
+            changes = self._found.setdefault(target, {})
+            values, _ = changes.get(key, ([], False))
+            changes[key] = [*values, value], path.endswith("+")
+
+    def apply(self, name: str, target: Target) -> None:
+        """Change the target `name`. Raises InvalidArgument for an unknown key."""
+        for path, (values, adds) in self._found.get(name, {}).items():
+            key, _, member = path.partition(".")
+            key = _OTHER_NAMES.get(key, key)
+            if key in {"load", "push"}:
+                target["output"] = _send(target.get("output", []), key, to_boolean(values[-1]))
+            elif key not in FORMS or key == "inherits" or bool(member) != (key in _OBJECTS):
+                raise InvalidArgument(f"unknown key: {path}")
+            elif member:
+                target[key] = {**target.get(key, {}), member: values[-1]}
+            elif key not in LISTS:
+                target[key] = read_attribute(key, values[-1])
+            elif adds or key in {"annotations", "attest", "entitlements"}:
+                lay_over(target, {key: [*target.get(key, []), *read_attribute(key, values)]})
+            else:
+                target[key] = read_attribute(key, values)
+
+
+def _send(outputs: list[Target], key: str, wanted: bool) -> list[Target]:
+    """The outputs, with one more for `push` or `load` unless they are files."""
+    if key == "push":
+        outputs = [
+            {**each, "push": to_text(wanted)} if each["type"] == "image" else each
+            for each in outputs
+            if wanted or each["type"] != "registry"
+        ]
+        more = {"type": "image", "push": "true"}
+        is_free = all(each["type"] == "docker" for each in outputs)
+    else:
+        more = {"type": "docker"}
+        is_free = all(each["type"] in {"image", "registry", "oci"} for each in outputs)
+    return [*outputs, more] if wanted and is_free else outputs

@@ -1,0 +1,347 @@
+"""What bake files say, as plain values: variables, groups, and targets with what they inherit.
+
+Files are read in order; a later one changes single attributes of a target. Variables take the
+environment's values, of the kind that their type or their default has.
+"""
+
+from __future__ import annotations
+
+from sampan.cli.bake.attributes import FORMS, Overrides, UnknownTarget, lay_over, read_attribute
+from sampan.cli.bake.constraints import Kinds
+from sampan.cli.bake.expressions import Spread, constant, find_value, refuse_depth
+from sampan.cli.bake.functions import SPECIAL, call
+from sampan.cli.bake.hcl import Block, Parser, parse_template
+from sampan.cli.bake.values import BadHcl, to_boolean, to_number, to_text
+from sampan.cli.building.fields import fields
+from sampan.errors import InvalidArgument
+from sampan.lib.jsontext import NotJson, decode
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+    from typing import Any
+
+    from sampan.cli.bake.expressions import Expression
+
+    Target = dict[str, Any]
+
+
+class Names:
+    """The scope of expressions: variables, other blocks' attributes, functions."""
+
+    def __init__(self, file: BakeFile, more: Mapping[str, object] | None = None) -> None:
+        self._file = file
+        self._more = more or {}
+
+    def find(self, name: str) -> object:
+        if name in self._more:
+            return self._more[name]
+        if name in {"group", "target"}:
+            return _Members(
+                lambda label: _Members(lambda key: self._file.find_attribute(name, label, key))
+            )
+        return self._file.find_variable(name)
+
+    def call(self, name: str, arguments: Sequence[Expression]) -> object:
+        if name in SPECIAL:
+            return SPECIAL[name](self, *arguments)
+        values: list[object] = []
+        for value in (argument(self) for argument in arguments):
+            values += value if isinstance(value, Spread) else [value]
+        function = self._file.functions.get(name)
+        if function is None:
+            return call(name, values)
+        names = list(map(str, find_value(function, "params", _Words(), list)))
+        rest = function["variadic_params"](_Words()) if "variadic_params" in function else None
+        if len(values) < len(names) or (rest is None and len(values) > len(names)):
+            raise BadHcl(f"{name} takes {len(names)} arguments")
+        if "result" not in function:
+            raise BadHcl(f"{name} needs a result")
+        more = dict(zip(names, values, strict=False))
+        if rest is not None:
+            more[str(rest)] = values[len(names) :]
+        return function["result"](Names(self._file, more))
+
+    def extend(self, names: Mapping[str, object]) -> Names:
+        return Names(self._file, {**self._more, **names})
+
+
+class _Members:
+    """An object whose members are evaluated when they are asked for."""
+
+    def __init__(self, find: Callable[[str], object]) -> None:
+        self._find = find
+
+    def __getitem__(self, name: str) -> object:
+        return self._find(name)
+
+
+class _Words:
+    """For lists of bare names: each means itself."""
+
+    def find(self, name: str) -> object:
+        return name
+
+    def call(self, name: str, _arguments: Sequence[Expression]) -> object:
+        raise BadHcl(f"{name} can't be called here")
+
+    def extend(self, _names: Mapping[str, object]) -> _Words:
+        return self
+
+
+class BakeFile:
+    """All files together. `environment` has what variables may take, `given` what they can't."""
+
+    def __init__(self, environment: Mapping[str, str], given: Mapping[str, str]) -> None:
+        self._environment = environment
+        self._values: dict[str, object] = dict(given)
+        self._constants: dict[str, Expression] = {}
+        self._variables: dict[str, Block] = {}
+        self._open: list[str] = []
+        self._targets: list[Block] = []
+        self._named: dict[str, list[tuple[dict[str, Expression], Names]]] = {}
+        self.warnings: set[str] = set()
+        self.functions: dict[str, dict[str, Expression]] = {}
+        self.groups: dict[str, dict[str, Expression]] = {}
+
+    # Reading
+
+    def add_text(self, name: str, text: str) -> None:
+        """Raises InvalidArgument, which names the file."""
+        try:
+            with refuse_depth():
+                if name.endswith(".json") or text.lstrip().startswith("{"):
+                    self._add_values(decode(text))
+                else:
+                    self._add(Parser(text).parse_file())
+        except (BadHcl, NotJson) as error:
+            raise InvalidArgument(f"{name}: {error}") from error
+
+    def _add_values(self, values: Mapping[str, Any]) -> None:
+        """Decoded JSON; its strings are templates, too."""
+        file = Block()
+        for kind, members in values.items():
+            if kind not in _BLOCKS:
+                file.attributes[kind] = _compile(members)
+                continue
+            for name, attributes in members.items():
+                if not isinstance(attributes, dict):
+                    raise BadHcl(f"{kind} {name} must be an object")
+                block = Block(kind, name)
+                block.attributes = {key: _compile(value) for key, value in attributes.items()}
+                file.blocks.append(block)
+        self._add(file)
+
+    def add_targets(self, targets: Mapping[str, Target]) -> None:
+        """Add targets whose values are what they are, and let them all be the default."""
+        for name, target in targets.items():
+            block = Block("target", name)
+            block.attributes = {key: constant(value) for key, value in target.items()}
+            self._targets.append(block)
+        self.groups["default"] = {"targets": constant(list(targets))}
+
+    def _add(self, file: Block) -> None:
+        self._constants |= file.attributes
+        for block in file.blocks:
+            if block.kind == "variable":
+                self._variables[block.label] = block
+            elif block.kind == "function":
+                self.functions[block.label] = block.attributes
+            elif block.kind == "group":
+                self.groups.setdefault(block.label, {}).update(block.attributes)
+            elif block.kind == "target":
+                self._targets.append(block)
+            else:
+                raise BadHcl(f"unknown block {block.kind!r}")
+
+    # Values
+
+    def find_variable(self, name: str) -> object:
+        """Raises BadHcl."""
+        if name not in self._values:
+            if name in self._open:
+                raise BadHcl(f"variable {name!r} depends on itself")
+            self._open.append(name)
+            try:
+                self._values[name] = self._evaluate(name)
+            finally:
+                self._open.pop()
+        return self._values[name]
+
+    def _evaluate(self, name: str) -> object:
+        if name in self._constants:
+            return self._constants[name](Names(self))
+        if name not in self._variables:
+            raise BadHcl(f"there is no variable {name!r}")
+        attributes = self._variables[name].attributes
+        kind: Any = attributes["type"](Kinds()) if "type" in attributes else None
+        default = attributes["default"](Names(self)) if "default" in attributes else None
+        in_json = self._environment.get(f"{name}_JSON")
+        given = self._environment.get(name)
+        if kind and in_json is not None and f"{name}_JSON" not in self._variables:
+            return kind(decode(in_json))
+        if given is None:
+            return kind(default) if kind else "" if "default" not in attributes else default
+        return _convert(given, kind) if kind else _imitate(given, default)
+
+    def check_variables(self) -> None:
+        """Evaluate all of them, with the conditions that they must fulfil. Raises BadHcl."""
+        for name, block in self._variables.items():
+            self.find_variable(name)
+            for rule in block.blocks:
+                if not to_boolean(rule.attributes["condition"](Names(self))):
+                    raise BadHcl(f"{name}: {rule.attributes['error_message'](Names(self))}")
+
+    def find_attribute(self, kind: str, label: str, key: str) -> object:
+        """A block's own value, without what it inherits; None if it has none. Raises BadHcl."""
+        if kind == "group":
+            blocks = [(self.groups[label], Names(self))] if label in self.groups else []
+        else:
+            blocks = self.name_targets().get(label, [])
+        if not blocks:
+            raise BadHcl(f"there is no {kind} {label!r}")
+        values = [attributes[key](names) for attributes, names in blocks if key in attributes]
+        value = values[-1] if values else None
+        return read_attribute(key, value) if key in FORMS else value
+
+    @refuse_depth()
+    def name_targets(self) -> dict[str, list[tuple[dict[str, Expression], Names]]]:
+        """Each target's blocks, with their scopes; `matrix` makes several targets of one block.
+
+        The name of such a block becomes a group.
+        """
+        if not self._named:
+            for block in self._targets:
+                if "name" in block.attributes and "matrix" not in block.attributes:
+                    raise BadHcl(f"target {block.label}: name requires matrix")
+                own = {key: each for key, each in block.attributes.items() if key not in _NAMING}
+                made = []
+                for names in _expand(block.attributes, Names(self)):
+                    name = to_text(block.attributes.get("name", constant(block.label))(names))
+                    self._named.setdefault(name, []).append((own, names))
+                    made.append(name)
+                if made != [block.label]:
+                    self.groups[block.label] = {"targets": constant(made)}
+        return self._named
+
+    @refuse_depth()
+    def list_targets(self, overrides: Overrides | None = None) -> dict[str, Target]:
+        """Every target with what it inherits, and with `overrides`. Raises InvalidArgument."""
+        self.check_variables()
+        found: dict[str, Target] = {}
+        for name, blocks in self.name_targets().items():
+            found[name] = {}
+            for attributes, names in blocks:
+                for key in attributes.keys() - FORMS:
+                    self.warnings.add(f"target {name}: unknown attribute {key} has no effect")
+                try:
+                    lay_over(found[name], _read_all(attributes, names))
+                except BadHcl as error:
+                    raise BadHcl(f"target {name}: {error}") from error
+        return {name: _inherit(name, found, overrides, ()) for name in found}
+
+    @refuse_depth()
+    def list_chosen(
+        self, asked: Sequence[str], targets: Mapping[str, Target]
+    ) -> tuple[list[str], dict[str, list[str]]]:
+        """Names of targets, each once, and the groups that led to them.
+
+        Raises BadHcl, UnknownTarget.
+        """
+        chosen: list[str] = []
+        groups: dict[str, list[str]] = {}
+        rest = list(asked)[::-1]
+        while rest:
+            name = rest.pop()
+            if name in groups:
+                continue
+            if name in self.groups:
+                inner = find_value(self.groups[name], "targets", Names(self), list)
+                groups[name] = [to_text(item) for item in inner]
+                rest += reversed(groups[name])
+            elif name in targets:
+                chosen.append(name)
+            else:
+                raise UnknownTarget(name)
+        return list(dict.fromkeys(chosen)), groups
+
+
+_BLOCKS = frozenset(("function", "group", "target", "variable"))
+_NAMING = frozenset(("matrix", "name"))
+
+
+def _compile(value: object) -> Expression:
+    if isinstance(value, str):
+        return parse_template(value)
+    if isinstance(value, list):
+        items = [_compile(item) for item in value]
+        return lambda scope: [item(scope) for item in items]
+    if isinstance(value, dict):
+        members = {key: _compile(member) for key, member in value.items()}
+        return lambda scope: {key: member(scope) for key, member in members.items()}
+    return constant(value)
+
+
+def _imitate(given: str, default: object) -> object:
+    """A variable's value from the environment, of its default's kind. Raises BadHcl."""
+    if isinstance(default, list | dict):
+        raise BadHcl(f"{given!r} can't take the place of a list or an object without a type")
+    if isinstance(default, bool):
+        return to_boolean(given)
+    return given if default is None or isinstance(default, str) else to_number(given)
+
+
+def _convert(given: str, kind: Callable[[object], object]) -> object:
+    """A text of the environment: itself, a list `a,b` or an object `a:b,c:d`. Raises BadHcl."""
+    items = fields(given)
+    try:
+        return kind(given)
+    except BadHcl:
+        try:
+            return kind(items)
+        except BadHcl:
+            if not all(":" in item for item in items):
+                raise
+            return kind(dict(item.split(":", 1) for item in items))
+
+
+def _expand(attributes: Mapping[str, Expression], names: Names) -> list[Names]:
+    """One scope for each combination of the matrix's values."""
+    if "matrix" not in attributes:
+        return [names]
+    scopes = [names]
+    matrix = find_value(attributes, "matrix", names, dict)
+    for key, values in matrix.items():
+        if not isinstance(values, list):
+            raise BadHcl(f"{key} of a matrix must be a list")
+        scopes = [scope.extend({key: value}) for scope in scopes for value in values]
+    return scopes
+
+
+def _read_all(attributes: Mapping[str, Expression], names: Names) -> Target:
+    return {key: read_attribute(key, attributes[key](names)) for key in attributes if key in FORMS}
+
+
+def _inherit(
+    name: str,
+    targets: Mapping[str, Target],
+    overrides: Overrides | None,
+    on_the_way: tuple[str, ...],
+) -> Target:
+    if name not in targets:
+        raise UnknownTarget(name)
+    if name in on_the_way:
+        raise InvalidArgument(f"target {name} inherits from itself")
+    own = targets[name]
+    found: Target = {}
+    for parent in own.get("inherits") or ():
+        lay_over(found, _inherit(parent, targets, overrides, (*on_the_way, name)))
+    lay_over(found, own)
+    found.pop("inherits", None)
+    if found.get("network") == "host":
+        lay_over(found, {"entitlements": ["network.host"]})
+    contexts = found.get("contexts", {}).items()
+    found["contexts"] = {name: source for name, source in contexts if source}
+    if overrides:
+        overrides.apply(name, found)
+    return found

@@ -1,0 +1,70 @@
+"""The targets of Compose files for `buildx bake`: one for each service that is built."""
+
+from __future__ import annotations
+
+import os
+
+from sampan.cli.bake.attributes import LISTS
+from sampan.cli.commands.compose.builds.bakefile import bake_file
+from sampan.compose.load.load import LoadOptions, load_project
+from sampan.lib.jsontext import decode
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from typing import Any
+
+    from sampan.compose.model.attributes import Build
+
+    Target = dict[str, Any]
+
+_COMPOSE_LABELS = "com.docker.compose."
+
+
+def read_services(names: list[str], environment: Mapping[str, str]) -> dict[str, Target]:
+    """By the services' names, in which dots become underscores. Raises InvalidArgument."""
+    project = load_project(LoadOptions(files=names, environment=environment, profiles=["*"]))
+    services = [service for service in project.services.values() if service.build is not None]
+    found = {}
+    for name, target in decode(bake_file(project, services, {}))["target"].items():
+        service = project.services[name]
+        assert service.build is not None
+        labels = target.pop("labels", {}).items()
+        target["labels"] = {k: v for k, v in labels if not k.startswith(_COMPOSE_LABELS)}
+        target["tags"] = list(service.build.tags) or [service.image]
+        target.pop("output", None)
+        if target.get("dockerfile", "").startswith("/"):  # else inline, or in a remote context
+            target["dockerfile"] = os.path.relpath(target["dockerfile"], target["context"])
+        target["context"] = _shorten(target["context"])
+        target |= _list_limits(service.build)
+        _add_own(target, service.build.extensions.get("x-bake") or {})
+        found[name.replace(".", "_")] = target
+    return found
+
+
+def _shorten(path: str) -> str:
+    return os.path.relpath(path) if path.startswith("/") else path
+
+
+def _list_limits(build: Build) -> Target:
+    """What Docker Compose leaves out of its own bake files."""
+    limits = build.ulimits.items()
+    return {
+        "extra-hosts": {name: ",".join(addresses) for name, addresses in build.extra_hosts.items()},
+        "no-cache-filter": list(build.no_cache_filter),
+        "shm-size": str(int(build.shm_size)) if build.shm_size else None,
+        "ulimits": [
+            f"{name}={each.single or each.soft}:{each.single or each.hard}" for name, each in limits
+        ],
+        "entitlements": list(build.entitlements),
+    }
+
+
+def _add_own(target: Target, more: Mapping[str, Any]) -> None:
+    """Add the members of `x-bake`; texts may stand for lists."""
+    for key, value in more.items():
+        if key in LISTS:
+            words = value.split() if isinstance(value, str) else value
+            target[key] = [*(target.get(key) or []), *words]
+        else:
+            target[key] = {**value, **target.get(key, {})} if isinstance(value, dict) else value

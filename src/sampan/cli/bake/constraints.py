@@ -1,0 +1,73 @@
+"""Types that bake files demand of values, such as `list(string)`."""
+
+from __future__ import annotations
+
+from sampan.cli.bake.values import (
+    BadHcl,
+    to_boolean,
+    to_list,
+    to_number,
+    to_object,
+    to_set,
+    to_text,
+)
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+    from typing import Any
+
+    from sampan.cli.bake.expressions import Expression
+
+    Convert = Callable[[object], Any]
+
+
+class Kinds:
+    """The scope of type expressions such as `list(string)`: a kind's value converts to it."""
+
+    def find(self, name: str) -> object:
+        """Raises BadHcl."""
+        if name not in _SIMPLE:
+            raise BadHcl(f"there is no type {name!r}")
+        return _SIMPLE[name]
+
+    def call(self, name: str, arguments: Sequence[Expression]) -> object:
+        """Raises BadHcl."""
+        inner: Any = arguments[0](self) if len(arguments) == 1 else None
+        if name in {"list", "set"} and callable(inner):
+            order = to_set if name == "set" else list
+            return _or_null(lambda value: order(inner(item) for item in to_list(value)))
+        if name == "map" and callable(inner):
+            return _or_null(lambda value: {k: inner(v) for k, v in to_object(value).items()})
+        if name == "tuple" and isinstance(inner, list):
+            return _or_null(lambda value: _convert_each(inner, to_list(value)))
+        if name == "object" and isinstance(inner, dict):
+            return _or_null(lambda value: _convert_members(inner, to_object(value)))
+        raise BadHcl(f"{name} is no type, or not one of these")
+
+    def extend(self, _names: Mapping[str, object]) -> Kinds:
+        return self
+
+
+def _convert_each(kinds: list[Convert], values: list[object]) -> list[object]:
+    if len(kinds) != len(values):
+        raise BadHcl(f"{len(kinds)} elements are required")
+    return [kind(value) for kind, value in zip(kinds, values, strict=True)]
+
+
+def _convert_members(kinds: dict[str, Convert], values: dict[str, object]) -> dict[str, object]:
+    if missing := kinds.keys() - values.keys():
+        raise BadHcl(f"attribute {min(missing)!r} is required")
+    return {name: kind(values[name]) for name, kind in kinds.items()}
+
+
+def _or_null(convert: Convert) -> Convert:
+    return lambda value: None if value is None else convert(value)
+
+
+_SIMPLE: dict[str, Convert] = {
+    "string": _or_null(to_text),
+    "number": _or_null(to_number),
+    "bool": _or_null(to_boolean),
+    "any": lambda value: value,
+}

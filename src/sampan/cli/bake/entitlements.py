@@ -1,0 +1,74 @@
+"""Privileges that a bake file needs and `--allow` grants, as in buildx.
+
+A bake file may come with a cloned repository. Unasked, it reads and writes only below the current
+directory, and gets neither the host's network, nor privileged steps, nor the user's ssh agent.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from sampan.cli.bake.targets import HERE, TARGET
+from sampan.cli.building.sources import REMOTE
+from sampan.errors import InvalidArgument
+
+READ, WRITE = "fs.read", "fs.write"
+_LAYOUT = "oci-layout://"
+_WITHOUT_PATH = ("network.host", "security.insecure", "device", "ssh", "buildx.local.delete")
+
+Privilege = tuple[str, str]  # its name, and a real path for READ and WRITE
+
+
+def list_privileges(target: Mapping[str, Any]) -> Iterator[Privilege]:
+    """Yield the privileges that building the target needs, also those that everybody has."""
+    yield from ((name.partition("=")[0], "") for name in target.get("entitlements", ()))
+    context = target.get("context", "").removeprefix(HERE)
+    sources = [context, *target.get("contexts", {}).values()]
+    name = target.get("dockerfile", "")
+    if name.startswith(HERE):
+        sources.append(name)
+    elif name and not context.startswith(REMOTE):
+        sources.append(str(Path(context, name)))
+    paths = (source.removeprefix(HERE) for source in sources)
+    reads = [path for path in paths if not path.startswith((TARGET, *REMOTE)) and "://" not in path]
+    reads += [path.removeprefix(_LAYOUT) for path in sources if path.startswith(_LAYOUT)]
+    for secret in target.get("secret", ()):  # with an id alone, a file of that name is read
+        reads += [] if "env" in secret else [secret.get("src") or secret.get("id", "")]
+    reads += [cache.get("src", "") for cache in target.get("cache-from", ())]
+    for agent in target.get("ssh", ()):
+        reads += agent.get("paths") or []
+        if not agent.get("paths"):
+            yield "ssh", ""
+    outputs = (*target.get("output", ()), *target.get("cache-to", ()))
+    writes = [output["dest"] for output in outputs if output.get("dest", "-") != "-"]
+    yield from ((READ, _resolve(path)) for path in reads if path)
+    yield from ((WRITE, _resolve(path)) for path in writes)
+
+
+def read_grants(words: Iterable[str]) -> list[Privilege]:
+    """Return the privileges that the values of `--allow` grant. Raises InvalidArgument."""
+    found = []
+    for word in words:
+        name, _, path = word.partition("=")
+        if name in {"fs", READ, WRITE} and path:
+            real = "/" if path == "*" else _resolve(path)
+            found += [(each, real) for each in (READ, WRITE) if name in {"fs", each}]
+        elif name in _WITHOUT_PATH:
+            found.append((name, ""))
+        else:
+            raise InvalidArgument(f'ERROR: unknown entitlement "{word}"')
+    return found
+
+
+def list_missing(needed: Iterable[Privilege], granted: Iterable[Privilege]) -> list[str]:
+    """Return the `--allow` flags that would grant the needed privileges which aren't granted."""
+    given = list(granted)
+    return sorted(
+        f"--allow={name}={path}" if path else f"--allow={name}"
+        for name, path in set(needed)
+        if not any(name == other and Path(path).is_relative_to(top) for other, top in given)
+    )
+
+
+def _resolve(path: str) -> str:
+    return str(Path(path.removeprefix(HERE)).resolve())

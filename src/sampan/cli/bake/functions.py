@@ -1,0 +1,282 @@
+"""The functions that bake files call: each with the kinds of its arguments.
+
+The list is that of buildx (docs/bake-stdlib.md there). What needs more than an expression of Python
+is in strings.py (patterns, formats) and times.py (times).
+"""
+
+from __future__ import annotations
+
+import base64
+import csv
+import hashlib
+import itertools
+import math
+import operator
+import os
+import posixpath
+import re
+from urllib.parse import quote_plus
+from uuid import NAMESPACE_DNS, NAMESPACE_OID, NAMESPACE_URL, NAMESPACE_X500, UUID, uuid4, uuid5
+
+from sampan.cli.bake import cidr, strings, times
+from sampan.cli.bake.constraints import Kinds
+from sampan.cli.bake.expressions import get_member, is_equal
+from sampan.cli.bake.values import (
+    BadHcl,
+    to_boolean,
+    to_list,
+    to_number,
+    to_object,
+    to_set,
+    to_text,
+)
+from sampan.cli.bake.versions import is_version_in
+from sampan.lib.jsontext import decode, encode
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from typing import Any
+
+    from sampan.cli.bake.expressions import Expression, Scope
+
+_KINDS: dict[str, Callable[[object], Any]] = {
+    "t": to_text,
+    "n": to_number,
+    "b": to_boolean,
+    "l": to_list,
+    "o": to_object,
+    "a": lambda value: value,
+    "T": lambda value: [to_text(item) for item in to_list(value)],
+}
+_FAILURES = (TypeError, ValueError, LookupError, ArithmeticError, AttributeError, StopIteration)
+_NAMESPACES = {
+    "dns": NAMESPACE_DNS,
+    "url": NAMESPACE_URL,
+    "oid": NAMESPACE_OID,
+    "x500": NAMESPACE_X500,
+}
+
+
+def _flatten(items: list[Any]) -> list[Any]:
+    return [one for item in items for one in (_flatten(item) if isinstance(item, list) else [item])]
+
+
+def _merge(*objects: dict[str, Any] | None) -> dict[str, Any]:
+    return {key: value for each in objects for key, value in (each or {}).items()}
+
+
+def _find_first(values: Sequence[Any], fits: Callable[[Any], bool]) -> Any:
+    for value in values:
+        if fits(value):
+            return value
+    raise BadHcl("no argument has a value")
+
+
+def _keep(sets: Sequence[list[Any]], fits: Callable[[int], object]) -> list[Any]:
+    """The values of which `fits` takes the number of sets that have them."""
+    return [value for each in sets for value in each if fits(sum(value in one for one in sets))]
+
+
+def _succeeds(act: Callable[[], object]) -> bool:
+    try:
+        act()
+    except BadHcl:
+        return False
+    return True
+
+
+def _contains(items: list[Any], value: object) -> bool:
+    return any(is_equal(item, value) for item in items)
+
+
+def _find_index(items: list[Any], value: object) -> int:
+    return next(at for at, item in enumerate(items) if is_equal(item, value))
+
+
+def _chunk(items: list[Any], size: int) -> list[list[Any]]:
+    return [items[at : at + size] for at in range(0, len(items), size)] if size else [items]
+
+
+def _count(*bounds: float) -> list[Any]:
+    """`range`: it counts down by itself, and may have steps with a fraction."""
+    start, end = bounds[:2] if len(bounds) > 1 else (0, bounds[0])
+    step = bounds[2] if len(bounds) > 2 else 1 if end >= start else -1
+    size = max(0, math.ceil((end - start) / step))
+    if size > 1024:
+        raise BadHcl("more than 1024 values were generated")
+    return [to_number(start + at * step) for at in range(size)]
+
+
+def _slice(whole: Any, start: int, size: int) -> Any:
+    start += len(whole) if start < 0 else 0
+    return whole[start:] if size < 0 else whole[start : start + size]
+
+
+def _hash_password(password: str, cost: int = 10) -> str:
+    import ctypes
+
+    library = ctypes.CDLL("libcrypt.so.1")
+    library.crypt_gensalt.restype = library.crypt.restype = ctypes.c_char_p
+    salt = library.crypt_gensalt(b"$2a$", ctypes.c_ulong(cost), None, 0)
+    return str(library.crypt(password.encode(), salt).decode())
+
+
+def _decrypt(text: str, key: str) -> str:
+    from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
+    from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
+    private: Any = load_pem_private_key(key.encode(), None)
+    return str(private.decrypt(base64.b64decode(text), PKCS1v15()).decode())
+
+
+def _hash(name: str) -> Callable[[str], str]:
+    return lambda text: hashlib.new(name, text.encode(), usedforsecurity=False).hexdigest()
+
+
+# For each argument a letter of _KINDS; before a star the last one may come any number of times.
+FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
+    "absolute": ("n", abs),
+    "add": ("nn", operator.add),
+    "and": ("bb", operator.and_),
+    "base64decode": ("t", lambda text: base64.b64decode(text, validate=True).decode()),
+    "base64encode": ("t", lambda text: base64.b64encode(text.encode()).decode()),
+    "basename": ("t", lambda path: posixpath.basename(path.rstrip("/")) or path[:1] or "."),
+    "bcrypt": ("tn*", _hash_password),
+    "byteslen": ("t", lambda text: len(text.encode())),
+    "bytesslice": ("tnn", lambda text, at, size: text.encode()[at : at + size].decode()),
+    "ceil": ("n", math.ceil),
+    "chomp": ("t", lambda text: text.rstrip("\r\n")),
+    "chunklist": ("ln", _chunk),
+    "cidrhost": ("tn", cidr.find_host),
+    "cidrnetmask": ("t", cidr.find_mask),
+    "cidrsubnet": ("tnn", cidr.find_subnet),
+    "cidrsubnets": ("tn*", cidr.list_subnets),
+    "coalesce": ("a*", lambda *values: _find_first(values, lambda value: value is not None)),
+    "coalescelist": ("l*", lambda *lists: _find_first(lists, bool)),
+    "compact": ("T", lambda items: [item for item in items if item]),
+    "concat": ("l*", lambda *lists: [*itertools.chain(*lists)]),
+    "contains": ("la", _contains),
+    "csvdecode": ("t", lambda text: [*csv.DictReader(text.splitlines(), strict=True)]),
+    "dirname": ("t", lambda path: posixpath.normpath(posixpath.dirname(path))),
+    "distinct": ("l", lambda items: [x for at, x in enumerate(items) if x not in items[:at]]),
+    "divide": ("nn", operator.truediv),
+    "element": ("ln", lambda items, at: items[at % len(items)]),
+    "equal": ("aa", is_equal),
+    "flatten": ("l", _flatten),
+    "floor": ("n", math.floor),
+    "format": ("ta*", strings.format_values),
+    "formatdate": ("tt", times.format_moment),
+    "formatlist": ("ta*", strings.format_lists),
+    "formattimestamp": ("ta", times.format_moment),
+    "greaterthan": ("nn", operator.gt),
+    "greaterthanorequalto": ("nn", operator.ge),
+    "hasindex": ("aa", lambda whole, key: _succeeds(lambda: get_member(whole, key))),
+    "homedir": ("", lambda: os.path.expanduser("~")),
+    "indent": ("nt", lambda size, text: text.replace("\n", "\n" + " " * size)),
+    "index": ("aa", get_member),
+    "indexof": ("la", _find_index),
+    "int": ("n", math.trunc),
+    "join": ("tT*", lambda between, *lists: between.join(itertools.chain(*lists))),
+    "jsondecode": ("t", decode),
+    "jsonencode": ("a", lambda value: encode(value, sort_keys=True, escape_html=True)),
+    "keys": ("o", sorted),
+    "length": ("a", len),
+    "lessthan": ("nn", operator.lt),
+    "lessthanorequalto": ("nn", operator.le),
+    "log": ("nn", math.log),
+    "lookup": ("ota*", lambda found, key, default=None: found.get(key, default)),
+    "lower": ("t", str.lower),
+    "max": ("n*", lambda *numbers: max(numbers)),
+    "md5": ("t", _hash("md5")),
+    "merge": ("a*", _merge),
+    "min": ("n*", lambda *numbers: min(numbers)),
+    "modulo": ("nn", math.fmod),
+    "multiply": ("nn", operator.mul),
+    "negate": ("n", operator.neg),
+    "not": ("b", operator.not_),
+    "notequal": ("aa", lambda one, other: not is_equal(one, other)),
+    "or": ("bb", operator.or_),
+    "parseint": ("tn", int),
+    "pow": ("nn", operator.pow),
+    "range": ("n*", _count),
+    "regex": ("tt", strings.find_match),
+    "regex_replace": ("ttt", strings.replace_matches),
+    "regexall": ("tt", strings.list_matches),
+    "replace": ("ttt", str.replace),
+    "reverse": ("a", lambda whole: whole[::-1]),
+    "reverselist": ("l", lambda items: items[::-1]),
+    "rfc3339parse": ("t", times.describe_moment),
+    "rsadecrypt": ("tt", _decrypt),
+    "sanitize": ("t", lambda text: re.sub("[^a-zA-Z0-9_-]", "_", text)),
+    "semvercmp": ("tt", is_version_in),
+    "sethaselement": ("la", _contains),
+    "setintersection": ("l*", lambda *lists: to_set(_keep(lists, lambda n: n == len(lists)))),
+    "setproduct": ("l*", lambda *lists: [[*each] for each in itertools.product(*lists)]),
+    "setsubtract": ("ll", lambda one, other: to_set(x for x in one if x not in other)),
+    "setsymmetricdifference": ("l*", lambda *lists: to_set(_keep(lists, lambda n: n % 2))),
+    "setunion": ("l*", lambda *lists: to_set(itertools.chain(*lists))),
+    "sha1": ("t", _hash("sha1")),
+    "sha256": ("t", _hash("sha256")),
+    "sha512": ("t", _hash("sha512")),
+    "signum": ("n", lambda number: (number > 0) - (number < 0)),
+    "slice": ("lnn", lambda items, start, end: items[start:end]),
+    "sort": ("T", sorted),
+    "split": ("tt", lambda between, text: text.split(between) if between else [*text]),
+    "strlen": ("t", len),
+    "substr": ("tnn", _slice),
+    "subtract": ("nn", operator.sub),
+    "timeadd": ("tt", times.add_duration),
+    "timestamp": ("", times.tell_now),
+    "title": ("t", strings.capitalise),
+    "trim": ("tt", str.strip),
+    "trimprefix": ("tt", str.removeprefix),
+    "trimspace": ("t", str.strip),
+    "trimsuffix": ("tt", str.removesuffix),
+    "unixtimestampparse": ("n", times.describe_moment),
+    "upper": ("t", str.upper),
+    "urlencode": ("t", quote_plus),
+    "uuidv4": ("", lambda: str(uuid4())),
+    "uuidv5": ("tt", lambda space, name: str(uuid5(_NAMESPACES.get(space) or UUID(space), name))),
+    "values": ("o", lambda found: [found[key] for key in sorted(found)]),
+    "zipmap": ("Tl", lambda keys, values: dict(zip(keys, values, strict=True))),
+}
+
+
+def call(name: str, arguments: Sequence[object]) -> object:
+    """Raises BadHcl."""
+    if name not in FUNCTIONS:
+        raise BadHcl(f"there is no function {name!r}")
+    kinds, act = FUNCTIONS[name]
+    more = len(arguments) - len(kinds.removesuffix("*"))
+    if more and not (kinds.endswith("*") and more >= -1):
+        raise BadHcl(f"{name} takes {len(kinds.removesuffix('*'))} arguments")
+    if kinds.endswith("*"):
+        kinds = kinds[:-1] + kinds[-2] * more if more >= 0 else kinds[:-2]
+    try:
+        found = act(*(_KINDS[kind](value) for kind, value in zip(kinds, arguments, strict=True)))
+    except _FAILURES as error:
+        raise BadHcl(f"{name}: {error}") from error
+    return to_number(found) if isinstance(found, float) else found
+
+
+def _try(scope: Scope, *choices: Expression) -> object:
+    for choice in choices:
+        try:
+            return choice(scope)
+        except BadHcl as error:
+            failure = error
+    raise BadHcl(f"no argument of try has a value: {failure.message}")
+
+
+def _convert(scope: Scope, value: Expression, kind: Expression) -> object:
+    convert: Any = kind(Kinds())
+    return convert(value(scope))
+
+
+# What gets its arguments as they are written, to evaluate them itself
+SPECIAL: dict[str, Callable[..., object]] = {
+    "can": lambda scope, choice: _succeeds(lambda: choice(scope)),
+    "convert": _convert,
+    "try": _try,
+}

@@ -1,0 +1,343 @@
+"""HCL as bake files use it: attributes, blocks, and expressions that become Python functions.
+
+    variable "TAG" { default = "latest" }
+    target "web" { tags = ["shop/web:${TAG}"] }
+
+An expression is compiled to a function of its scope, by which names are looked up when a value is
+asked for. Line ends mean nothing to this parser: no attribute of a right file can begin with what
+would go on with an expression.
+"""
+
+from __future__ import annotations
+
+import re
+
+from sampan.cli.bake.expressions import (
+    LEVELS,
+    bind,
+    combine,
+    constant,
+    find_member,
+    repeat,
+    spread,
+)
+from sampan.cli.bake.tokens import Tokens
+from sampan.cli.bake.values import to_boolean, to_number, to_text
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from sampan.cli.bake.expressions import Expression, Scope
+
+_ESCAPES = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\"}
+_WORDS = {"true": True, "false": False, "null": None}
+
+
+class Block:
+    """`kind "label" { .. }`; the file itself is one without kind and label."""
+
+    __slots__ = ("attributes", "blocks", "kind", "label")
+
+    def __init__(self, kind: str = "", label: str = "") -> None:
+        self.kind = kind
+        self.label = label
+        self.attributes: dict[str, Expression] = {}
+        self.blocks: list[Block] = []
+
+
+class Parser(Tokens):
+    """Reads a text once from its beginning."""
+
+    # Structure
+
+    def parse_file(self) -> Block:
+        found = Block()
+        self._next()
+        self._parse_body(found)
+        if self._kind:
+            raise self._complain(f"unexpected {self._word!r}")
+        return found
+
+    def _parse_body(self, block: Block) -> None:
+        while self._kind == "name":
+            name = self._next()
+            if self._take("="):
+                block.attributes[name] = self.parse_expression()
+                continue
+            label = ""
+            while self._kind in {"quote", "name"}:
+                label = self._parse_plain() if self._kind == "quote" else self._next()
+            self._expect("{")
+            inner = Block(name, label)
+            self._parse_body(inner)
+            self._expect("}")
+            block.blocks.append(inner)
+
+    def _parse_plain(self) -> str:
+        start = self._at
+        self._at = self._text.find('"', start) + 1
+        if not self._at:
+            raise self._complain("a string has no end")
+        text = self._text[start : self._at - 1]
+        self._next()
+        return text
+
+    # Expressions
+
+    def parse_expression(self) -> Expression:
+        condition = self._parse_binary(0)
+        if not self._take("?"):
+            return condition
+        yes = self.parse_expression()
+        self._expect(":")
+        no = self.parse_expression()
+        return lambda scope: yes(scope) if to_boolean(condition(scope)) else no(scope)
+
+    def _parse_binary(self, level: int) -> Expression:
+        if level == len(LEVELS):
+            return self._parse_unary()
+        left = self._parse_binary(level + 1)
+        while self._kind == "sign" and self._word in LEVELS[level]:
+            act = LEVELS[level][self._next()]
+            left = combine(act, left, self._parse_binary(level + 1))
+        return left
+
+    def _parse_unary(self) -> Expression:
+        if self._take("!"):
+            inner = self._parse_unary()
+            return lambda scope: not to_boolean(inner(scope))
+        if self._take("-"):
+            return combine(LEVELS[4]["-"], constant(0), self._parse_unary())
+        return self._parse_members(self._parse_term())
+
+    def _parse_members(self, found: Expression) -> Expression:
+        while True:
+            if self._take("."):
+                if self._take("*"):
+                    return self._parse_splat(found)
+                found = find_member(found, constant(self._next()))
+            elif self._take("["):
+                is_splat = self._take("*")
+                key = constant(None) if is_splat else self.parse_expression()
+                self._expect("]")
+                if is_splat:
+                    return self._parse_splat(found)
+                found = find_member(found, key)
+            else:
+                return found
+
+    def _parse_splat(self, found: Expression) -> Expression:
+        return repeat(found, self._parse_members(lambda scope: scope.find("*")))
+
+    def _parse_term(self) -> Expression:
+        kind = self._kind
+        if kind == "quote":
+            return self._parse_string()
+        if kind == "heredoc":
+            return self._parse_heredoc()
+        if kind == "number":
+            text = self._next()
+            return constant(to_number(text))
+        if kind == "name":
+            return self._parse_name()
+        if self._take("("):
+            found = self.parse_expression()
+            self._expect(")")
+            return found
+        if self._take("["):
+            return self._parse_list()
+        if self._take("{"):
+            return self._parse_object()
+        raise self._complain(f"unexpected {self._word or 'end'!r}")
+
+    def _parse_name(self) -> Expression:
+        name = self._next()
+        if name in _WORDS:
+            return constant(_WORDS[name])
+        if not self._take("("):
+            return lambda scope: scope.find(name)
+        arguments = []
+        while not self._take(")"):
+            arguments.append(self.parse_expression())
+            if self._take("..."):
+                arguments.append(spread(arguments.pop()))
+            if not self._take(","):
+                self._expect(")")
+                break
+        return lambda scope: scope.call(name, arguments)
+
+    def _parse_list(self) -> Expression:
+        if self._kind == "name" and self._word == "for":
+            return self._parse_for("]")
+        items = []
+        while not self._take("]"):
+            items.append(self.parse_expression())
+            if not self._take(","):
+                self._expect("]")
+                break
+        return lambda scope: [item(scope) for item in items]
+
+    def _parse_object(self) -> Expression:
+        if self._kind == "name" and self._word == "for":
+            return self._parse_for("}")
+        items = []
+        while not self._take("}"):
+            key = constant(self._next()) if self._kind == "name" else self._parse_term()
+            if not self._take(":"):
+                self._expect("=")
+            items.append((key, self.parse_expression()))
+            self._take(",")
+        return lambda scope: {to_text(key(scope)): value(scope) for key, value in items}
+
+    def _parse_for(self, end: str) -> Expression:
+        """`for [KEY,] VALUE in LIST : [KEY =>] VALUE[...] [if CONDITION]`."""
+        list_scopes = self._parse_rounds()
+        self._expect(":")
+        first = self.parse_expression()
+        second = self.parse_expression() if self._take("=>") else None
+        is_grouped = self._take("...")
+        condition = constant(value=True)
+        if self._kind == "name" and self._word == "if":
+            self._next()
+            condition = self.parse_expression()
+        self._expect(end)
+
+        def make(scope: Scope) -> object:
+            chosen = [each for each in list_scopes(scope) if to_boolean(condition(each))]
+            if second is None:
+                return [first(each) for each in chosen]
+            pairs = [(to_text(first(each)), second(each)) for each in chosen]
+            if not is_grouped:
+                return dict(pairs)
+            return {key: [value for name, value in pairs if name == key] for key, _ in pairs}
+
+        return make
+
+    def _parse_rounds(self) -> Callable[[Scope], list[Scope]]:
+        """`for [KEY,] VALUE in LIST`: a scope for each round."""
+        self._next()
+        names = [self._next()]
+        if self._take(","):
+            names.append(self._next())
+        if self._next() != "in":
+            raise self._complain("expected 'in'")
+        source = self.parse_expression()
+        return lambda scope: [scope.extend(each) for each in bind(names, source(scope))]
+
+    # Strings
+
+    def _parse_string(self) -> Expression:
+        """The opening quote is current."""
+        found = self.parse_template()
+        self._next()
+        return found
+
+    def _parse_heredoc(self) -> Expression:
+        match = re.compile(rf"^[ \t]*{self._mark}\s*$", re.MULTILINE).search(self._text, self._at)
+        if match is None:
+            raise self._complain(f"no line ends the text that {self._word.strip()} begins")
+        text = self._text[self._at : match.start()]
+        if self._word.startswith("<<-"):
+            import textwrap
+
+            text = textwrap.dedent(text)
+        self._at = match.end()
+        self._next()
+        return parse_template(text)
+
+    def parse_template(self, *, quoted: bool = True) -> Expression:
+        """Text with `${..}` and `%{..}` up to the quote that ends it, or to the end of all text."""
+        found = self._parse_parts(quoted=quoted)
+        if self._kind:
+            raise self._complain(f"unexpected {self._word!r}")
+        self._at += quoted
+        return found
+
+    def _parse_parts(self, *, quoted: bool) -> Expression:
+        """Stops before the end of the text, or behind the word `else`, `endif` or `endfor`.
+
+        A template that is one `${..}` and nothing else keeps its value's kind.
+        """
+        parts: list[Expression] = []
+        plain = ""
+        while True:
+            self._kind = self._word = ""
+            sign, mark = self._text[self._at : self._at + 1], self._text[self._at : self._at + 2]
+            if sign == ('"' if quoted else ""):
+                break
+            if not sign or (quoted and sign == "\n"):
+                raise self._complain("a string has no end")
+            if mark in {"${", "%{"}:
+                self._at += 2
+                if self._text.startswith("~", self._at):
+                    self._at += 1
+                    plain = plain.rstrip()
+                self._next()
+                if mark == "%{" and self._word in {"else", "endif", "endfor"}:
+                    break
+                parts += [constant(plain)] * bool(plain)
+                plain = ""
+                if mark == "%{":
+                    parts.append(self._parse_directive(quoted=quoted))
+                else:
+                    parts.append(self.parse_expression())
+                    self._close()
+            elif mark in {"$$", "%%"} and self._text.startswith("{", self._at + 2):
+                plain += mark[0] + "{"
+                self._at += 3
+            elif quoted and sign == "\\":
+                plain += self._read_escape()
+            else:
+                plain += sign
+                self._at += 1
+        if not parts:
+            return constant(plain)
+        parts += [constant(plain)] * bool(plain)
+        if len(parts) == 1:
+            return parts[0]
+        return lambda scope: "".join(to_text(part(scope)) for part in parts)
+
+    def _parse_directive(self, *, quoted: bool) -> Expression:
+        """`%{if ..}..%{else}..%{endif}` or `%{for ..}..%{endfor}`; its first word is current."""
+        if self._word == "for":
+            list_scopes = self._parse_rounds()
+            self._close()
+            body = self._parse_parts(quoted=quoted)
+            self._close("endfor")
+            return lambda scope: "".join(to_text(body(each)) for each in list_scopes(scope))
+        if self._next() != "if":
+            raise self._complain("expected 'if' or 'for'")
+        condition = self.parse_expression()
+        self._close()
+        yes, no = self._parse_parts(quoted=quoted), constant("")
+        if self._word == "else":
+            self._close("else")
+            no = self._parse_parts(quoted=quoted)
+        self._close("endif")
+        return lambda scope: to_text((yes if to_boolean(condition(scope)) else no)(scope))
+
+    def _close(self, word: str = "") -> None:
+        """End `${..}` or `%{..word}`; with a `~` before the brace, white space behind it goes."""
+        if word and self._next() != word:
+            raise self._complain(f"expected {word!r}")
+        trims = self._take("~")
+        if self._word != "}":
+            raise self._complain(f"expected '}}' instead of {self._word or 'the end'!r}")
+        while trims and self._text[self._at : self._at + 1].isspace():
+            self._at += 1
+
+    def _read_escape(self) -> str:
+        sign = self._text[self._at + 1 : self._at + 2]
+        size = {"u": 4, "U": 8}.get(sign, 0)
+        code = self._text[self._at + 2 : self._at + 2 + size]
+        self._at += 2 + size
+        try:
+            return chr(int(code, 16)) if size else _ESCAPES[sign]
+        except (KeyError, ValueError, OverflowError) as error:
+            raise self._complain(f"there is no escape \\{sign}{code}") from error
+
+
+def parse_template(text: str) -> Expression:
+    """A whole text, without quotes and escapes. Raises BadHcl."""
+    return Parser(text).parse_template(quoted=False)

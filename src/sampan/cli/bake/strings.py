@@ -1,0 +1,116 @@
+"""Functions of bake files on texts: patterns and formats."""
+
+from __future__ import annotations
+
+import re
+
+from sampan.cli.bake.values import BadHcl, to_boolean, to_number, to_text
+from sampan.lib.jsontext import encode
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+# RE2's classes that Python's patterns lack
+_CLASSES = {
+    "alnum": "0-9A-Za-z",
+    "alpha": "A-Za-z",
+    "digit": "0-9",
+    "lower": "a-z",
+    "upper": "A-Z",
+    "space": r"\s",
+    "word": r"\w",
+    "xdigit": "0-9A-Fa-f",
+    "punct": r"!-/:-@\[-`{-~",
+}
+_VERB = re.compile(r"%([-+# 0]*)(\d*)((?:\.\d*)?)(?:\[(\d+)\])?(.)")
+
+
+def _compile(pattern: str) -> re.Pattern[str]:
+    """A pattern of RE2 as one of Python's."""
+    pattern = re.sub(r"\[:(\w+):\]", lambda match: _CLASSES[match[1]], pattern)
+    return re.compile(pattern.replace(r"\z", r"\Z").replace("(?<", "(?P<"), re.ASCII)
+
+
+def _describe(match: re.Match[str]) -> object:
+    """A match's named groups, or its groups, or its text."""
+    return match.groupdict() or list(match.groups()) or match[0]
+
+
+def find_match(pattern: str, text: str) -> object:
+    match = _compile(pattern).search(text)
+    if match is None:
+        raise BadHcl(f"{text!r} doesn't match {pattern!r}")
+    return _describe(match)
+
+
+def list_matches(pattern: str, text: str) -> list[object]:
+    return [_describe(match) for match in _compile(pattern).finditer(text)]
+
+
+def replace_matches(text: str, pattern: str, new: str) -> str:
+    """In `new`, `$1` and `${name}` are groups; one that isn't there is empty."""
+
+    def write(match: re.Match[str]) -> str:
+        groups = {str(at): group for at, group in enumerate((match[0], *match.groups()))}
+        groups |= match.groupdict()
+        return re.sub(
+            r"\$(?:(\$)|(\w+)|\{(\w+)\})",
+            lambda name: name[1] or groups.get(name[2] or name[3]) or "",
+            new,
+        )
+
+    return _compile(pattern).sub(write, text)
+
+
+def capitalise(text: str) -> str:
+    return re.sub(r"(?<!\w)\w", lambda match: match[0].upper(), text)
+
+
+def format_values(form: str, *values: object) -> str:
+    """As C's printf; `%v` shows any value, `%[2]s` the second one."""
+    at = used = 0
+
+    def write(match: re.Match[str]) -> str:
+        nonlocal at, used
+        flags, width, precision, index, verb = match.groups()
+        if verb == "%":
+            return "%"
+        at = int(index) if index else at + 1
+        used = max(used, at)
+        if not 0 < at <= len(values):
+            raise BadHcl(f"there is no value for {match[0]!r}")
+        return _format(flags, width, precision, verb, values[at - 1])
+
+    text = _VERB.sub(write, form)
+    if used < len(values):
+        raise BadHcl(f"{form!r} has no place for value {used + 1}")
+    return text
+
+
+def _format(flags: str, width: str, precision: str, verb: str, value: Any) -> str:
+    if verb == "v" and ("#" in flags or value is None or isinstance(value, list | dict)):
+        flags, value = flags.replace("#", ""), encode(value, sort_keys=True, escape_html=True)
+    if verb in "vsqt":
+        text = to_text(to_boolean(value) if verb == "t" else value)
+        verb, value = "s", encode(text) if verb == "q" else text
+    elif verb in "bdoxX":
+        verb, value = (
+            ("s", f"{int(to_number(value)):b}") if verb == "b" else (verb, to_number(value))
+        )
+    elif verb in "eEfgG":
+        value = to_number(value)
+    else:
+        raise BadHcl(f"there is no verb %{verb}")
+    return str(f"%{flags}{width}{precision}{verb}" % value)
+
+
+def format_lists(form: str, *values: object) -> list[str]:
+    """`format_values` for each item of the lists; other values are the same for all."""
+    sizes = {len(value) for value in values if isinstance(value, list)} or {1}
+    if len(sizes) > 1:
+        raise BadHcl("the lists must be of the same length")
+    return [
+        format_values(form, *(each[at] if isinstance(each, list) else each for each in values))
+        for at in range(min(sizes))
+    ]

@@ -1,0 +1,121 @@
+"""A target of a bake file as the words of one `build` command."""
+
+from __future__ import annotations
+
+import csv
+from io import StringIO
+from posixpath import normpath
+
+from sampan.cli.bake.attributes import FORMS
+from sampan.cli.building.sources import REMOTE
+from sampan.errors import InvalidArgument
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from typing import Any
+
+HERE = "cwd://"  # before a path that is on this machine, wherever the bake file is
+TARGET = "target:"
+# Attributes, and the flags that take one text, or each item or member
+_FLAGS = {
+    "annotations": "annotation",
+    "args": "build-arg",
+    "attest": "attest",
+    "cache-from": "cache-from",
+    "cache-to": "cache-to",
+    "call": "call",
+    "entitlements": "allow",
+    "extra-hosts": "add-host",
+    "labels": "label",
+    "network": "network",
+    "no-cache-filter": "no-cache-filter",
+    "output": "output",
+    "policy": "policy",
+    "secret": "secret",
+    "resources": "resource",
+    "shm-size": "shm-size",
+    "ssh": "ssh",
+    "tags": "tag",
+    "target": "target",
+    "ulimits": "ulimit",
+}
+
+
+def _join(item: Any) -> str:
+    """One item of a list: text, or an object of options as CSV."""
+    if isinstance(item, str):
+        return item
+    if "paths" in item:
+        return f"{item['id']}={','.join(item['paths'])}"
+    if item.keys() == {"id"}:
+        return str(item["id"])  # an agent
+    text = StringIO()
+    csv.writer(text, lineterminator="").writerow(f"{key}={value}" for key, value in item.items())
+    return text.getvalue()
+
+
+def place(source: str) -> str:
+    """A context as `build` takes it."""
+    path = source.removeprefix(HERE)
+    return path if path.startswith((TARGET, *REMOTE)) or "://" in path else normpath(path)
+
+
+def list_words(target: Mapping[str, Any], contexts: Mapping[str, str]) -> list[str]:
+    """Without the Dockerfile and the build's own context; `contexts` are the named ones."""
+    words = []
+    for key, flag in _FLAGS.items():
+        value = target.get(key) or []
+        if isinstance(value, dict):
+            value = [f"{name}={member}" for name, member in value.items()]
+        for item in [value] if isinstance(value, str) else value:
+            words += [f"--{flag}", _join(item)]
+    words += [f"--{key}" for key in ("no-cache", "pull") if target.get(key)]
+    words += ["--platform", ",".join(target["platforms"])] if target.get("platforms") else []
+    for context, source in contexts.items():
+        words += ["--build-context", f"{context}={source}"]
+    return words
+
+
+def list_needs(target: Mapping[str, Any]) -> list[str]:
+    """The other targets whose results this one uses as contexts."""
+    sources = (target.get("contexts") or {}).values()
+    return [source.removeprefix(TARGET) for source in sources if source.startswith(TARGET)]
+
+
+def order(chosen: list[str], targets: Mapping[str, Mapping[str, Any]]) -> list[str]:
+    """`chosen` and what they need, each after its needs. Raises InvalidArgument."""
+    done: list[str] = []
+
+    def visit(name: str, on_the_way: tuple[str, ...]) -> None:
+        if name in done:
+            return
+        if name in on_the_way or name not in targets:
+            raise InvalidArgument(f"target {name} can't be a context here")
+        for need in list_needs(targets[name]):
+            visit(need, (*on_the_way, name))
+        done.append(name)
+
+    for name in chosen:
+        visit(name, ())
+    return done
+
+
+def tidy(target: Mapping[str, Any], *, is_chosen: bool) -> dict[str, Any]:
+    """For `--print`: with the defaults, without what is empty; its texts are templates again."""
+    found = {**target, "context": place(target.get("context", ""))}
+    found["dockerfile"] = target.get("dockerfile") or "Dockerfile"
+    if not is_chosen:
+        found["output"] = [{"type": "cacheonly"}]
+    for key in ("annotations", "args", "dockerfile-inline", "extra-hosts", "labels"):
+        if key in found:
+            found[key] = _escape(found[key])
+    return {key: found[key] for key in FORMS if found.get(key) not in (None, "", [], {})}
+
+
+def _escape(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _escape(value[key]) for key in sorted(value)}
+    if isinstance(value, list):
+        return [_escape(item) for item in value]
+    return value.replace("${", "$${").replace("%{", "%%{")

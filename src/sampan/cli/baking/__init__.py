@@ -1,1 +1,0 @@
-"""Bake files: HCL and JSON that name many builds."""

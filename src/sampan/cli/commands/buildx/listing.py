@@ -1,0 +1,126 @@
+"""`buildx ls` and `buildx inspect`: builders and their one node, as buildx shows them."""
+
+from __future__ import annotations
+
+from sampan.cli.command import Command
+from sampan.cli.commands.buildx.common import COMMON, TIMEOUT
+from sampan.cli.commands.buildx.instances import DEFAULT, DEFAULT_DRIVER, Builders
+from sampan.cli.flags import Flag
+from sampan.cli.output import Listing
+from sampan.lib.jsontext import encode
+from sampan.wire.versions import BUILDKIT_VERSION
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+    from sampan.cli.context import Context
+    from sampan.cli.flags import Flags
+
+    Builder = dict[str, Any]
+    Row = dict[str, str]
+
+HEADINGS = {
+    "Name": "NAME/NODE",
+    "DriverEndpoint": "DRIVER/ENDPOINT",
+    "Status": "STATUS",
+    "Buildkit": "BUILDKIT",
+    "Platforms": "PLATFORMS",
+    "LastActivity": "LAST ACTIVITY",
+}
+IN_TABLE = tuple(HEADINGS)[:-1]
+NEVER = "0001-01-01T00:00:00Z"  # Go's zero: the engine doesn't keep when a name was used last
+JSON = frozenset({"json", "{{json.}}"})
+
+
+def _describe(context: Context, builders: Builders, name: str, driver: str) -> Builder:
+    """Behind every name there is the engine."""
+    engine = context.client.get("/version")
+    node = {
+        "Endpoint": context.engine_name,
+        "Name": name if driver == DEFAULT_DRIVER else f"{name}0",
+        "Platforms": [f"{engine.get('Os', '')}/{engine.get('Arch', '')}"],
+        "Status": "running",
+        "Version": BUILDKIT_VERSION,
+    }
+    return {
+        "Current": name == builders.current,
+        "Driver": driver,
+        "Dynamic": False,
+        "LastActivity": NEVER,
+        "Name": name,
+        "Nodes": [node],
+    }
+
+
+def _rows(builder: Builder, *, marked: bool) -> list[Row]:
+    """Its line and its node's; `marked` for a table, which shows what belongs together."""
+    node = builder["Nodes"][0]
+    current, below = ("*" if builder["Current"] else "", " \\_ ") if marked else ("", "")
+    own = {"Name": builder["Name"] + current, "DriverEndpoint": builder["Driver"]}
+    its = {
+        "Name": below + node["Name"],
+        "DriverEndpoint": below + node["Endpoint"],
+        "Status": node["Status"],
+        "Buildkit": node["Version"],
+        "Platforms": ", ".join(node["Platforms"]),
+    }
+    return [dict.fromkeys(HEADINGS, "") | own, dict.fromkeys(HEADINGS, "") | its]
+
+
+def list_builders(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    builders = Builders(context)
+    drivers = builders.list_all()
+    names = [*(name for name in drivers if name != DEFAULT), DEFAULT]
+    found = [_describe(context, builders, name, drivers[name]) for name in names]
+    format_text = flags.text("format").strip()
+    if format_text.replace(" ", "") in JSON:
+        context.out("".join(encode(builder) + "\n" for builder in found))
+        return 0
+    marked = format_text in {"", "table"} or format_text.startswith("table ")
+    rows = [row for builder in found for row in _rows(builder, marked=marked)]
+    columns: dict[str, Any] = {
+        name: (heading, lambda row, name=name: row[name]) for name, heading in HEADINGS.items()
+    }
+    context.out(Listing("*commands.lsContext", columns, IN_TABLE).text(rows, format_text))
+    return 0
+
+
+def inspect(context: Context, flags: Flags, names: list[str]) -> int:
+    builders = Builders(context)
+    name = names[0] if names else flags.text("builder") or builders.current
+    builders.check(name)
+    builder = _describe(context, builders, name, builders.list_all()[name])
+    node = builder["Nodes"][0]
+    lines = {"Name": name, "Driver": builder["Driver"]}
+    below = {
+        "Name": node["Name"],
+        "Endpoint": node["Endpoint"],
+        "Status": node["Status"],
+        "BuildKit version": node["Version"],
+        "Platforms": ", ".join(node["Platforms"]),
+    }
+    context.out("".join(f"{key + ':':<15}{value}\n" for key, value in lines.items()))
+    context.out("\nNodes:\n")
+    context.out("".join(f"{key + ':':<18}{value}\n" for key, value in below.items()))
+    return 0
+
+
+LS = Command(
+    list_builders,
+    "[OPTIONS]",
+    flags=(
+        *(*COMMON, TIMEOUT),
+        Flag("format", "", "string", "Format output: table, json, or a Go template"),
+        Flag("no-trunc", "", "bool", "No effect: nothing is cut", hidden=True),
+    ),
+)
+INSPECT = Command(
+    inspect,
+    "[OPTIONS] [NAME]",
+    flags=(
+        *(*COMMON, TIMEOUT),
+        Flag("bootstrap", "", "bool", "No effect: the builder runs with the engine"),
+    ),
+    most=1,
+)

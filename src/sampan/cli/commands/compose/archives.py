@@ -1,0 +1,138 @@
+"""`commit` and `export`: an image, or a tar, from a service's container."""
+
+from __future__ import annotations
+
+from sampan.cli.archive import save_body
+from sampan.cli.command import Exit
+from sampan.cli.commands.compose.selection import containers_of
+from sampan.cli.commands.compose.verb import Verb
+from sampan.cli.commands.containers.cp import CP as CONTAINER_CP
+from sampan.cli.commands.containers.cp_paths import split_spec
+from sampan.cli.flags import Flag
+from sampan.compose.apply.progress import Reporter
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from sampan.cli.commands.compose.context import ComposeContext
+    from sampan.cli.flags import Flags
+    from sampan.compose.plan.observe import ObservedContainer
+
+
+def _container(context: ComposeContext, service: str, index: int) -> ObservedContainer:
+    """Running or not."""
+    found = containers_of(context, [service])
+    for container in found:
+        if container.number == index or not index:
+            return container
+    number = f" #{index}" if index else ""
+    raise Exit(1, f'service "{service}" has no container{number}')
+
+
+def commit(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+    from sampan.cli.references import split
+
+    container = _container(context, words[0], flags.number("index"))
+    query = [
+        ("author", flags.text("author")),
+        ("comment", flags.text("message")),
+        ("container", container.id),
+        *(("changes", change) for change in flags.items("change")),
+    ]
+    if not flags.on("pause"):
+        query.append(("pause", "0"))
+    if len(words) > 1:
+        name, label = split(words[1])
+        query += [("repo", name), ("tag", label or "latest")]
+    with context.display("Committing") as display:
+        reporter = Reporter(display, container.name)
+        reporter.working(f"Commit {container.name} Committing")
+        identity = context.cli.client.post("/commit", query)["Id"]
+        reporter.done(f"Commit {container.name} Committed as {identity}")
+    return 0
+
+
+def export(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+    import sys
+
+    container = _container(context, words[0], flags.number("index"))
+    output = flags.text("output")
+    if not output and sys.stdout.isatty():
+        raise Exit(1, "output option is required when exporting to terminal")
+    response = context.cli.client.call("GET", f"/containers/{container.id}/export")
+    save_body(response, output)
+    return 0
+
+
+INDEX = Flag("index", "", "int", "index of the container if service has multiple replicas")
+COMMIT = Verb(
+    commit,
+    "[OPTIONS] SERVICE [REPOSITORY[:TAG]]",
+    flags=(
+        Flag("author", "a", "string", 'Author (e.g., "Ada <ada@example.com>")'),
+        Flag("change", "c", "list", "Apply Dockerfile instruction to the created image"),
+        INDEX,
+        Flag("message", "m", "string", "Commit message"),
+        Flag("pause", "p", "bool", "Pause container during commit", default=True),
+    ),
+    least=1,
+    most=2,
+)
+EXPORT = Verb(
+    export,
+    "[OPTIONS] SERVICE",
+    flags=(INDEX, Flag("output", "o", "string", "Write to a file, instead of STDOUT")),
+    least=1,
+    most=1,
+)
+
+
+def _containers(
+    context: ComposeContext, service: str, flags: Flags, *, several: bool
+) -> list[ObservedContainer]:
+    """Copying into a service reaches all its containers unless one is chosen."""
+    found = containers_of(context, [service], oneoff=flags.on("all"))
+    if index := flags.number("index"):
+        found = [container for container in found if container.number == index]
+    if not found:
+        raise Exit(1, f'no container found for service "{service}"')
+    return found if several else found[:1]
+
+
+def copy(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+    source, target = words
+    from_service, from_path = split_spec(source)
+    to_service, to_path = split_spec(target)
+    if from_service and to_service:
+        raise Exit(1, "copying between services is not supported")
+    if not (from_service or to_service):
+        raise Exit(1, "unknown copy direction")
+    several = bool(to_service)
+    service = to_service or from_service
+    with context.display("Copying") as display:
+        for container in _containers(context, service, flags, several=several):
+            inside = f"{container.name}:{to_path if several else from_path}"
+            pair = [source, inside] if several else [inside, target]
+            text = f"copy {pair[0]} to {pair[1]}"
+            reporter = Reporter(display, container.name)
+            if "-" not in words:
+                reporter.working(f"{text} Copying")
+            CONTAINER_CP.run(context.cli, flags, pair)
+            if "-" not in words:
+                reporter.done(f"{text} Copied")
+    return 0
+
+
+CP = Verb(
+    copy,
+    "[OPTIONS] SERVICE:SRC_PATH DEST_PATH|-\n\tsampan compose cp [OPTIONS] SRC_PATH|- "
+    "SERVICE:DEST_PATH",
+    flags=(
+        Flag("all", "", "bool", "Include containers created by the run command"),
+        Flag("archive", "a", "bool", "Archive mode (copy all uid/gid information)"),
+        Flag("follow-link", "L", "bool", "Always follow symbol link in SRC_PATH"),
+        Flag("index", "", "int", "Index of the container if service has multiple replicas"),
+        Flag("quiet", "", "bool", "Never report", default=True, hidden=True),
+    ),
+    least=2,
+    most=2,
+)

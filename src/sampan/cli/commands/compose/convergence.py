@@ -1,0 +1,166 @@
+"""What `up`, `create`, `scale`, `run` and `watch` share: flags for converging, and doing it."""
+
+from __future__ import annotations
+
+from sampan.cli.command import Exit
+from sampan.cli.flags import Flag, Flags
+from sampan.compose.apply.apply import Apply, ApplyOptions
+from sampan.compose.load.consistency import check_names
+from sampan.compose.plan.convergence import Convergence, Wanted
+from sampan.compose.plan.images import ImageChoice
+from sampan.compose.plan.ordering import scaled
+from sampan.compose.plan.plan import PlanOptions, Recreate
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from sampan.cli.commands.compose.context import ComposeContext
+    from sampan.cli.commands.compose.display import Display
+    from sampan.cli.flags import Flags
+    from sampan.compose.model.model import Project
+    from sampan.compose.plan.actions import Plan
+
+CHANGES_STATUS = 2
+PULL_POLICIES = frozenset({"always", "missing", "never", "build", "policy", ""})
+REMOVE_ORPHANS = "COMPOSE_REMOVE_ORPHANS"
+IGNORE_ORPHANS = "COMPOSE_IGNORE_ORPHANS"
+
+SHARED_FLAGS = (
+    Flag("build", "", "bool", "Build images before starting containers"),
+    Flag("force-recreate", "", "bool", "Recreate containers even if nothing has changed"),
+    Flag("no-build", "", "bool", "Don't build an image, even if it's policy"),
+    Flag("no-recreate", "", "bool", "If containers already exist, don't recreate them"),
+    Flag(
+        "pull",
+        "",
+        "string",
+        'Pull image before running ("always"|"missing"|"never"|"build")',
+        default="policy",
+    ),
+    Flag("quiet-pull", "", "bool", "Pull without printing progress information"),
+    Flag("remove-orphans", "", "bool", "Remove containers for services not in the Compose file"),
+    Flag("scale", "", "stringArray", "Scale SERVICE to NUM instances"),
+    Flag("yes", "y", "bool", 'Assume "yes" as answer to all prompts'),
+    Flag("y", "", "bool", "The same", hidden=True, stands_for="yes"),
+)
+
+
+def counts(items: Sequence[str]) -> dict[str, int]:
+    """SERVICE=NUM. Raises Exit."""
+    found = {}
+    for item in items:
+        name, equals, number = item.partition("=")
+        if not equals:
+            raise Exit(1, f'invalid --scale option "{item}". Should be SERVICE=NUM')
+        if not number.isdecimal():
+            raise Exit(1, f'strconv.Atoi: parsing "{number}": invalid syntax')
+        found[name] = int(number)
+    return found
+
+
+def removes_orphans(context: ComposeContext, flags: Flags) -> bool:
+    """The flag, else the variable."""
+    given = flags.given("remove-orphans")
+    return flags.on("remove-orphans") if given else context.is_set(REMOVE_ORPHANS)
+
+
+def wanted(context: ComposeContext, flags: Flags, names: Sequence[str]) -> Wanted:
+    """The flags as choices. Raises Exit for those that exclude each other."""
+    if flags.on("force-recreate") and flags.on("no-recreate"):
+        raise Exit(1, "--force-recreate and --no-recreate are incompatible")
+    renewed = flags.on("renew-anon-volumes")
+    if renewed and flags.on("no-recreate"):
+        raise Exit(1, "--no-recreate and --renew-anon-volumes are incompatible")
+    if flags.on("build") and flags.on("no-build"):
+        raise Exit(1, "--build and --no-build are incompatible")
+    pull = flags.text("pull")
+    if pull not in PULL_POLICIES:
+        raise Exit(1, f'invalid --pull option "{pull}"')
+    policy = Recreate.DIVERGED
+    if flags.on("force-recreate") or renewed:
+        policy = Recreate.FORCE
+    elif flags.on("no-recreate"):
+        policy = Recreate.NEVER
+    needed = Recreate.NEVER if policy is Recreate.NEVER else Recreate.DIVERGED
+    if flags.on("always-recreate-deps"):
+        needed = Recreate.FORCE
+    return Wanted(
+        images=ImageChoice(
+            pull="" if pull == "policy" else pull,
+            build=flags.on("build"),
+            no_build=flags.on("no-build"),
+        ),
+        plan=PlanOptions(
+            selected=frozenset(names),
+            recreate=policy,
+            recreate_dependencies=needed,
+            remove_orphans=removes_orphans(context, flags),
+            recreate_volumes=flags.on("yes"),
+            start=not flags.on("no-start"),
+        ),
+        apply=ApplyOptions(
+            stop_timeout_s=flags.number("timeout") if flags.given("timeout") else None,
+            wait_timeout_s=flags.number("wait-timeout"),
+            renew_volumes=renewed,
+            parallel=context.parallel,
+        ),
+    )
+
+
+def scaled_project(
+    context: ComposeContext, flags: Flags, names: Sequence[str], *, needed: bool = True
+) -> Project:
+    return scaled(context.project(names, needed=needed), counts(flags.items("scale")))
+
+
+def _make_convergence(
+    context: ComposeContext, project: Project, display: Display, choices: Wanted, flags: Flags
+) -> Convergence:
+    from sampan.cli.commands.compose.image_provider import CliImages
+
+    check_names(project)
+    quiet, quiet_build = (flags.on("quiet") or flags.on(f"quiet-{of}") for of in ("pull", "build"))
+    images = CliImages(context, project, display, quiet=quiet, quiet_build=quiet_build)
+    return Convergence(context.api, project, display, images, choices)
+
+
+def prepare_plan(
+    context: ComposeContext, project: Project, display: Display, choices: Wanted, flags: Flags
+) -> tuple[Apply, Plan]:
+    """Pull and build the images, then return the plan and its runner; print the plan's warnings."""
+    apply, plan = _make_convergence(context, project, display, choices, flags).plan()
+    _print_warnings(context, plan)
+    return apply, plan
+
+
+def converge(
+    context: ComposeContext, project: Project, display: Display, choices: Wanted, flags: Flags
+) -> Apply:
+    """Bring the project to the wanted state; return the runner, which knows its containers."""
+    apply, plan = prepare_plan(context, project, display, choices, flags)
+    apply.run(plan)
+    return apply
+
+
+def show_foreseen(context: ComposeContext, project: Project, choices: Wanted) -> int:
+    """Print the plan without changing anything; return 0 if there is nothing to do, else 2."""
+    with context.display() as display:
+        foreseen = _make_convergence(context, project, display, choices, Flags(())).foresee()
+    for action in (*foreseen.images, *foreseen.plan.actions):
+        context.say(f"{action.kind:<8} {action.subject:<9} {action.name}: {action.reason}")
+    _print_warnings(context, foreseen.plan)
+    return CHANGES_STATUS if foreseen.images or foreseen.plan.changes else 0
+
+
+def _print_warnings(context: ComposeContext, plan: Plan) -> None:
+    """The plan's warnings, and containers that no service wants."""
+    for warning in plan.warnings:
+        context.warn(warning)
+    if plan.orphans and not context.is_set(IGNORE_ORPHANS):
+        names = " ".join(container.name for container in plan.orphans)
+        context.warn(
+            f"Found orphan containers ([{names}]) for this project. If you removed or renamed "
+            "this service in your compose file, you can run this command with the "
+            "--remove-orphans flag to clean it up."
+        )

@@ -1,0 +1,76 @@
+"""How images come: pulls, with their progress in the display, and builds."""
+
+from __future__ import annotations
+
+from sampan.compose.apply.progress import Reporter
+from sampan.errors import SampanError
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+    from typing import Any
+
+    from sampan.cli.commands.compose.context import ComposeContext
+    from sampan.cli.commands.compose.display import Display
+    from sampan.client.exchange import Response
+    from sampan.compose.model.model import Project, Service
+
+
+def read_progress(context: ComposeContext, response: Response) -> Iterator[dict[str, Any]]:
+    """Yield the messages of a pull or push. Raises SampanError for a failure among them."""
+    for message in context.cli.client.objects(response):
+        if "error" in message or "errorDetail" in message:
+            detail = message.get("errorDetail") or {}
+            raise SampanError(str(detail.get("message") or message.get("error")))
+        yield message
+
+
+class CliImages:
+    """Pulls and builds for a convergence."""
+
+    def __init__(
+        self,
+        context: ComposeContext,
+        project: Project,
+        display: Display,
+        *,
+        quiet: bool = False,
+        quiet_build: bool = False,
+    ) -> None:
+        self._context = context
+        self._project = project
+        self._display = display
+        self._quiet = quiet
+        self._quiet_build = quiet_build
+
+    def pull(self, service: Service, reference: str) -> None:
+        """Raises SampanError."""
+        reporter = Reporter(self._display, service.name, near=True)
+        reporter.working("Pulling")
+        try:
+            self._pull(service, reference)
+        except SampanError as error:
+            if service.build is not None:
+                reporter.warning("Warning", error.message)
+            else:
+                reporter.failed(detail=error.message)
+            raise
+        reporter.done("Pulled")
+
+    def _pull(self, service: Service, reference: str) -> None:
+        from sampan.cli.commands.images.transfer import request_pull
+        from sampan.cli.references import split
+
+        name, label = split(reference)
+        response = request_pull(self._context.cli, name, label or "latest", service.platform)
+        for message in read_progress(self._context, response):
+            if message.get("id") and not (self._quiet or message.get("progressDetail")):
+                reporter = Reporter(self._display, str(message["id"]), near=True)
+                reporter.done(str(message.get("status", "")))
+
+    def build(self, services: Sequence[Service]) -> None:
+        """Raises SampanError."""
+        from sampan.cli.commands.compose.builds.runner import build_services
+
+        more = ["--quiet"] if self._quiet_build else []
+        build_services(self._context, self._project, services, self._display, more)

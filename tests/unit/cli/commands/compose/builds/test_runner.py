@@ -1,0 +1,95 @@
+"""The command lines that builds of services become."""
+
+from pathlib import Path
+
+import pytest
+
+from sampan.cli.command import Exit
+from sampan.cli.commands.compose.builds.runner import (
+    build_environment,
+    build_words,
+    choose_platform,
+)
+from sampan.cli.commands.compose.transfer import image_tag
+from sampan.compose.model.attributes import Build, FileReference
+from sampan.compose.model.model import FileObject, Project, Service
+from sampan.lib.records import replace
+
+PROJECT = Project(
+    name="p",
+    working_dir=Path("/p"),
+    environment={"TOKEN": "from .env", "DOCKER_BUILDKIT": "0", "PATH": "/bin"},
+    secrets={
+        "own": FileObject(environment="TOKEN", content="from .env"),
+        "included": FileObject(environment="INNER", content="from its own .env"),
+    },
+)
+
+
+def service_of(**more):
+    return Service(name="web", build=Build(context="/p", **more))
+
+
+def test_what_is_attested_reaches_the_build():
+    service = service_of(provenance="mode=max", sbom="true")
+    words = build_words(PROJECT, service, "")
+    assert words[words.index("--provenance") :][:4] == [
+        "--provenance",
+        "mode=max",
+        "--sbom",
+        "true",
+    ]
+
+
+def test_variables_of_the_project_reach_arguments_and_secrets():
+    secrets = (FileReference(source="own"), FileReference(source="included"))
+    service = service_of(args={"TOKEN": None, "UNSET": None}, secrets=secrets)
+    words = build_words(PROJECT, service, "")
+    assert "TOKEN=from .env" in words
+    assert "id=own,env=TOKEN" in words
+    assert not any("UNSET" in word for word in words)
+    assert build_environment({"PATH": "/bin"}, PROJECT, service.build) == {
+        "PATH": "/bin",
+        "TOKEN": "from .env",
+        "INNER": "from its own .env",
+    }
+
+
+@pytest.mark.parametrize(
+    ("platforms", "default", "run", "build"),
+    [
+        ((), "", "", ""),
+        (("linux/arm64",), "", "linux/arm64", "linux/arm64"),
+        (("linux/amd64", "linux/arm64"), "", "", "linux/amd64,linux/arm64"),
+        (("linux/amd64", "linux/arm64"), "linux/arm64", "linux/arm64", "linux/amd64,linux/arm64"),
+        (("linux/amd64",), "linux/arm64", None, None),
+    ],
+)
+def test_platforms_are_built_or_refused(platforms, default, run, build):
+    service = service_of(platforms=platforms)
+    project = replace(PROJECT, environment={"DOCKER_DEFAULT_PLATFORM": default} if default else {})
+    for expected, to_run in ((run, True), (build, False)):
+        if expected is None:
+            with pytest.raises(Exit):
+                choose_platform(project, service, service.build, to_run=to_run)
+        else:
+            assert choose_platform(project, service, service.build, to_run=to_run) == expected
+
+
+def test_entitlements_are_asked_for():
+    assert "--allow network.host" in " ".join(
+        build_words(PROJECT, service_of(entitlements=("network.host",)), "")
+    )
+    both = service_of(entitlements=("security.insecure",), privileged=True)
+    assert " ".join(build_words(PROJECT, both, "")).count("--allow security.insecure") == 1
+
+
+def test_tags():
+    names = ("a", "reg:5000/a", "a:1", "reg:5000/a:latest", "a@sha256:0")
+    assert [image_tag(name) for name in names] == ["latest", "latest", "1", "latest", ""]
+
+
+def test_the_usual_dockerfile_is_left_to_the_builder_to_find():
+    assert "--file" not in build_words(PROJECT, service_of(dockerfile="Dockerfile"), "")
+    words = build_words(PROJECT, service_of(dockerfile="docker/Other"), "")
+    assert words[words.index("--file") + 1] == "/p/docker/Other"

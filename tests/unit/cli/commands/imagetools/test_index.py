@@ -1,0 +1,95 @@
+"""An index made of images, without a registry."""
+
+import json
+
+import pytest
+
+from sampan.cli.commands.imagetools.index import Source, combine, read_annotation
+from sampan.errors import NotFound, SampanError
+from sampan.oci.digest import sha256_of
+from sampan.oci.mediatypes import DOCKER_INDEX, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST
+
+
+def image(architecture, kind=OCI_MANIFEST):
+    data = json.dumps({"config": architecture}).encode()
+    platform = {"os": "linux", "architecture": architecture}
+    return Source(
+        {"mediaType": kind, "digest": sha256_of(data), "size": len(data), "platform": platform},
+        data,
+    )
+
+
+def index(*sources, told=""):
+    entries = [source.entry for source in sources]
+    if told:
+        about = {"vnd.docker.reference.type": "attestation-manifest"}
+        about["vnd.docker.reference.digest"] = told
+        unknown = {"os": "unknown", "architecture": "unknown"}
+        data = b"attestation"
+        entries.append(
+            {
+                "mediaType": OCI_MANIFEST,
+                "digest": sha256_of(data),
+                "size": len(data),
+                "platform": unknown,
+                "annotations": about,
+            }
+        )
+    data = json.dumps({"manifests": entries}).encode()
+    return Source({"mediaType": OCI_INDEX, "digest": sha256_of(data), "size": len(data)}, data)
+
+
+AMD, ARM = image("amd64"), image("arm64")
+
+
+def platforms(found):
+    return [one["platform"]["architecture"] for one in json.loads(found.data)["manifests"]]
+
+
+def test_images_become_one_index():
+    found = combine([AMD, ARM])
+    assert platforms(found) == ["amd64", "arm64"]
+    assert found.entry == {
+        "mediaType": OCI_INDEX,
+        "digest": sha256_of(found.data),
+        "size": len(found.data),
+    }
+    assert [number for _, number in found.parts] == [0, 1]
+
+
+def test_images_of_dockers_family_have_a_list_of_it():
+    assert combine([image("amd64", DOCKER_MANIFEST)]).entry["mediaType"] == DOCKER_INDEX
+
+
+def test_a_lone_index_stays_as_it_is():
+    source = index(AMD, ARM)
+    assert combine([source]).data == source.data
+    assert combine([AMD], prefer_index=False).data == AMD.data
+
+
+def test_an_image_that_is_there_twice_is_listed_once():
+    assert platforms(combine([index(AMD, ARM), ARM])) == ["amd64", "arm64"]
+
+
+def test_attestations_stay_with_their_platform():
+    source = index(AMD, ARM, told=ARM.entry["digest"])
+    assert platforms(combine([source], platforms=["linux/arm64"])) == ["arm64", "unknown"]
+    assert platforms(combine([source], platforms=["linux/amd64"])) == ["amd64"]
+    with pytest.raises(NotFound, match="none of the manifests"):
+        combine([source], platforms=["linux/s390x"])
+
+
+def test_annotations_find_their_place():
+    texts = ["index:a=1", "manifest-descriptor[linux/arm64]:b=2", "manifest-descriptor:c=x=y"]
+    found = json.loads(combine([AMD, ARM], [read_annotation(text) for text in texts]).data)
+    assert found["annotations"] == {"a": "1"}
+    assert [one["annotations"] for one in found["manifests"]] == [
+        {"c": "x=y"},
+        {"b": "2", "c": "x=y"},
+    ]
+
+
+@pytest.mark.parametrize("text", ["a=b", "manifest:a=b", "index:a", "index-descriptor:a=b"])
+def test_other_annotations_are_refused(text):
+    with pytest.raises(SampanError, match="annotation"):
+        read_annotation(text)

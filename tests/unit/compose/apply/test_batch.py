@@ -1,0 +1,117 @@
+"""Which plans the engine carries out at one request, and what is told of it."""
+
+from pathlib import Path
+
+import pytest
+
+from sampan.client.errors import EngineError
+from sampan.compose.apply.batch import find_pairs, follow
+from sampan.compose.apply.containers import Containers
+from sampan.compose.model.attributes import DependsOn, FileReference
+from sampan.compose.model.model import FileObject, Network, Project, Service
+from sampan.compose.plan.observe import Observed, ObservedContainer
+from sampan.compose.plan.plan import PlanOptions, plan_up
+from sampan.lib.records import replace
+
+STARTED = DependsOn(condition="service_started")
+
+
+def project_of(*services, **changes):
+    found = Project(
+        name="p",
+        working_dir=Path("/w"),
+        services={service.name: service for service in services},
+        networks={"default": Network(name="p_default")},
+    )
+    return replace(found, **changes)
+
+
+def service_of(name, **changes):
+    return replace(Service(name=name, image="busybox", networks={"default": None}), **changes)
+
+
+def pairs_of(project, observed=None, **options):
+    return find_pairs(project, plan_up(project, observed or Observed(), PlanOptions(**options)))
+
+
+def test_new_containers_go_together_dependencies_first():
+    web, db = service_of("web", depends_on={"db": STARTED}), service_of("db")
+    pairs = pairs_of(project_of(web, db))
+    assert [(pair.create.name, pair.after) for pair in pairs] == [
+        ("p-db-1", frozenset()),
+        ("p-web-1", {"p-db-1"}),
+    ]
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"depends_on": {"db": DependsOn(condition="service_healthy")}},
+        {"network_mode": "service:db", "networks": {}},
+        {"links": ("db",)},
+        {"secrets": (FileReference(source="token"),)},
+    ],
+)
+def test_who_needs_something_in_between_goes_step_by_step(changes):
+    secrets = {"token": FileObject(name="token", content="x")}
+    project = project_of(service_of("db"), service_of("web", **changes), secrets=secrets)
+    assert not pairs_of(project)
+
+
+def test_containers_that_are_there_or_arent_started_go_step_by_step():
+    project = project_of(service_of("web"))
+    stopped = ObservedContainer(
+        id="1", name="p-web-1", service="web", number=1, image="sha256:1", config_hash="other"
+    )
+    assert not pairs_of(project, Observed(containers=(stopped,)))
+    assert not pairs_of(project, start=False)
+
+
+class Progress:
+    def __init__(self):
+        self.said = []
+
+    def report(self, event):
+        self.said.append(f"{event.subject.removeprefix('Container p-')} {event.text}")
+
+
+def news_of(*rows):
+    for name, *what in rows:
+        match what:
+            case ["id"]:
+                yield {"Name": name, "Id": f"id of {name}", "Warnings": ["careful"]}
+            case ["error"]:
+                yield {"Name": name, "Error": {"Status": 409, "Message": "no"}}
+            case _:
+                yield {"Name": name, "Started": True}
+
+
+@pytest.fixture
+def pairs():
+    web, db = service_of("web", depends_on={"db": STARTED}), service_of("db")
+    return pairs_of(project_of(web, db))
+
+
+def test_progress_is_told_as_step_by_step(pairs):
+    progress, containers = Progress(), Containers(Observed())
+    rows = [("p-db-1", "id"), ("p-web-1", "id"), ("p-db-1",), ("p-web-1",)]
+    assert follow(news_of(*rows), pairs, progress, containers) == ["careful", "careful"]
+    assert progress.said == [
+        "db-1 Creating",
+        "web-1 Creating",
+        "db-1 Created",
+        "db-1 Starting",
+        "web-1 Created",
+        "db-1 Started",
+        "web-1 Starting",
+        "web-1 Started",
+    ]
+    assert containers.ids() == {"db": ["id of p-db-1"], "web": ["id of p-web-1"]}
+
+
+def test_a_failure_is_raised_after_all_has_ended(pairs):
+    progress, containers = Progress(), Containers(Observed())
+    rows = [("p-db-1", "id"), ("p-db-1", "error"), ("p-web-1", "id")]
+    with pytest.raises(EngineError, match="no"):
+        follow(news_of(*rows), pairs, progress, containers)
+    assert progress.said[-2:] == ["db-1 Error", "web-1 Created"]

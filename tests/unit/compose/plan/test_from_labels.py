@@ -1,0 +1,25 @@
+"""Projects without files."""
+
+from sampan.compose.model.labels import DEPENDENCIES, WORKING_DIR
+from sampan.compose.plan.from_labels import labelled_project
+from sampan.compose.plan.observe import ObservedContainer
+
+
+def test_labels_tell_what_services_depend_on() -> None:
+    text = "db:service_healthy:true,gone:service_started:false"
+    labels = {DEPENDENCIES: text, WORKING_DIR: "/srv"}
+    found = labelled_project(
+        "p",
+        [
+            ObservedContainer(id="1", name="p-web-1", service="web", labels=labels),
+            ObservedContainer(id="2", name="p-db-1", service="db"),
+        ],
+    )
+    needs = found.services["web"].depends_on
+    assert (needs["db"].condition, needs["db"].restart, needs["db"].required) == (
+        "service_healthy",
+        True,
+        True,
+    )
+    assert not needs["gone"].required
+    assert not found.services["db"].depends_on

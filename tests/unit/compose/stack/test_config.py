@@ -1,0 +1,41 @@
+"""`stack config`, whose output `stack deploy` reads."""
+
+from sampan.compose.load.load import LoadOptions, load_project
+from sampan.compose.stack.config import stack_yaml
+
+TEXT = """
+version: "3.8"
+services:
+  web:
+    image: busybox
+    ports: ["80:80"]
+    secrets: [word]
+    volumes: ["data:/data", "/srv:/srv", {type: tmpfs, target: /t, tmpfs: {size: 100}}]
+    extra_hosts: ["a:1.2.3.4"]
+    deploy: {resources: {limits: {cpus: "0.5"}}}
+volumes: {data: {}, other: {external: true}}
+secrets: {word: {file: /word}}
+"""
+
+
+def test_only_what_is_external_has_a_name_and_shapes_are_those_of_stack_files(tmp_path):
+    file = tmp_path / "stack.yml"
+    file.write_text(TEXT)
+    options = LoadOptions(
+        files=[str(file)], project_name="stack", normalise=False, all_resources=True
+    )
+    project = load_project(options)
+    found = stack_yaml(project, project.version)
+    assert list(found) == ["version", "services", "volumes", "secrets"]
+    assert found["version"] == "3.8"
+    assert found["volumes"] == {"data": {}, "other": {"name": "other", "external": True}}
+    assert found["secrets"] == {"word": {"file": "/word"}}
+    web = found["services"]["web"]
+    assert web["ports"][0]["published"] == 80
+    assert web["secrets"] == [{"source": "word"}]
+    assert web["extra_hosts"] == ["a:1.2.3.4"]
+    assert web["deploy"]["resources"]["limits"] == {"cpus": "0.5"}
+    assert web["volumes"][1:] == [
+        {"type": "bind", "source": "/srv", "target": "/srv"},
+        {"type": "tmpfs", "target": "/t", "tmpfs": {"size": 100}},
+    ]
