@@ -4,6 +4,10 @@ The node that has it serves what a registry would (manifests, blobs by digest), 
 TLS, and the puller takes it as from a mirror: it fetches only the layers that are missing, checks
 each digest, and goes to the registry where a node fails. Who has what, and who may have it, a
 manager says (swarm/image_sources.py).
+
+The last source is a manager's archive, as `docker save` writes it: an image that was built there
+and pushed nowhere has no manifest to serve. It also helps while the registry is away. A node gets
+only the images of its own tasks, and private images only with their credentials.
 """
 
 import asyncio
@@ -16,6 +20,7 @@ import aiohttp
 from aiohttp import web
 
 from sampan.engine.images.pull import Puller
+from sampan.engine.images.tar import Loader, Saver
 from sampan.errors import NotFound, SampanError
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.log import fields
@@ -31,18 +36,28 @@ from sampan.registry.settings import Endpoint
 from sampan.registry.transport import SILENCE_S, Body
 from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
-from sampan.swarm.image_sources import ALLOWED, SOURCES, ImageAsked, Source, Sources
+from sampan.swarm.agent.container_spec import container_of
+from sampan.swarm.image_sources import (
+    ALLOWED,
+    SOURCES,
+    ImageAsked,
+    Source,
+    check_private,
+    get_task_on,
+)
 from sampan.swarm.model import Task
 from sampan.swarm.peer import faults
-from sampan.swarm.peer.client import Managers, PeerClient
+from sampan.swarm.peer.client import ManagerCaller, PeerClient
 from sampan.swarm.peer.client import Unreachable as PeerUnreachable
 from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
+from sampan.swarm.store.interface import Store
 
 log = logging.getLogger(__name__)
 
 PATIENCE_S = 600.0  # for the node that fetches it from the registry
 POLL_S = 0.5
 ALLOWED_S = 60.0
+ARCHIVE, ARCHIVE_SILENCE_S = "/images/task", 120.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,8 +76,10 @@ class SharedImages:
     images: ImageStore
     content: ContentStore
     puller: Puller
+    saver: Saver
+    loader: Loader
     workers: Workers
-    managers: tuple[PeerClient, Managers] | None = None
+    managers: ManagerCaller | None = None
     _allowed: dict[tuple[str, str], _Shared] = field(default_factory=dict)
 
     # --- taking -----------------------------------------------------------------------------------
@@ -72,10 +89,9 @@ class SharedImages:
         loop = asyncio.get_running_loop()
         give_up_s = loop.time() + PATIENCE_S
         while self.managers is not None:
-            client, managers = self.managers
-            asked = ImageAsked(task=task.id)
+            client = self.managers.client
             try:
-                found = await client.call_any(managers, "POST", SOURCES, asked, kind=Sources)
+                found = await self.managers.ask(SOURCES, ImageAsked(task=task.id))
             except SampanError as error:  # none in reach, or one of an older version
                 log.debug(fields("task.image_sources", task=task.id, why=error.message))
                 return False
@@ -106,10 +122,43 @@ class SharedImages:
             async for _ in progress:
                 continue
 
+    async def fetch_archive(self, task: Task) -> None:
+        """Load the task's image from the first manager that has it; do nothing if none has."""
+        if (caller := self.managers) is None:
+            return
+        for address in caller.managers.in_order():
+            try:
+                async with (
+                    caller.client.download(
+                        address, ARCHIVE, ImageAsked(task=task.id), silence_s=ARCHIVE_SILENCE_S
+                    ) as chunks,
+                    aclosing(self.loader.load(chunks, quiet=True)) as progress,
+                ):
+                    failures = [str(item["error"]) async for item in progress if "error" in item]
+            except NotFound:
+                continue
+            except SampanError as error:
+                failures = [error.message]
+            if not failures:
+                log.info(fields("task.image_handed", task=task.id, manager=address))
+                return
+            log.warning(fields("task.image_not_handed", manager=address, why=failures[0]))
+
     # --- giving -----------------------------------------------------------------------------------
 
     def routes(self) -> list[PeerRoute]:
         return [PeerRoute("GET", "/images/{task}/{kind}/{name}", MEMBERS, self._give)]
+
+    def route_archives(self, store: Store) -> PeerRoute:
+        """Return the route on which a manager sends a node the image of one of its tasks."""
+
+        async def send_archive(call: PeerCall) -> web.StreamResponse:
+            task = get_task_on(store.tables, call.node_id, (await call.body(ImageAsked)).task)
+            check_private(store.tables, task)
+            async with aclosing(self.saver.save([container_of(task).Image])) as chunks:
+                return await call.answer_stream(chunks)
+
+        return PeerRoute("POST", ARCHIVE, MEMBERS, send_archive)
 
     async def _give(self, call: PeerCall) -> web.StreamResponse:
         parts = call.request.match_info
@@ -135,9 +184,7 @@ class SharedImages:
             return found
         if self.managers is None:
             raise NotFound("this node isn't a member")
-        client, managers = self.managers
-        asked = ImageAsked(task=task_id, node=node_id)
-        image = await client.call_any(managers, "POST", ALLOWED, asked, kind=str)
+        image = await self.managers.ask(ALLOWED, ImageAsked(task=task_id, node=node_id))
         top, digests = await self.workers.run(self._published, image)
         found = _Shared(top, digests, now_s + ALLOWED_S)
         self._allowed[node_id, task_id] = found
@@ -206,8 +253,9 @@ class _Neighbour(Repository):
         retry: bool = True,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         try:
-            async with self._client.get(
+            async with self._client.request(
                 self._node.addr,
+                "GET",
                 self.url(path),
                 headers=headers,
                 server=self._node.node,

@@ -9,23 +9,21 @@
 
 import logging
 import shutil
-from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from sampan.daemon.attaching import Attaching
 from sampan.daemon.executor import EngineExecutor, described, sweep
 from sampan.daemon.overlay_feed import OverlayFeed
 from sampan.daemon.task_controller import TaskEngine
-from sampan.daemon.task_payloads import PayloadFiles
-from sampan.daemon.volume_moving import Membership
 from sampan.engine.events import EventLog
 from sampan.engine.info import SystemInfo
 from sampan.errors import Unavailable
 from sampan.lib import gotime
 from sampan.lib.cleanup import shielded
-from sampan.lib.clock import Clock, SystemClock
+from sampan.lib.clock import SystemClock
+from sampan.lib.dataclass import dataclass
 from sampan.lib.tasks import TaskGroup
 from sampan.swarm.agent.agent import Agent
 from sampan.swarm.agent.link import Link
@@ -33,31 +31,38 @@ from sampan.swarm.agent.local import TaskFolder, TaskRecords
 from sampan.swarm.agent.peer_link import PeerManagers
 from sampan.swarm.agent.reports import Reports
 from sampan.swarm.agent.worker import Worker
-from sampan.swarm.attachments import AttachmentCaller, Attachments
+from sampan.swarm.attachments import ATTACH, Attachments
 from sampan.swarm.components import components
 from sampan.swarm.control.happenings import happening
 from sampan.swarm.dispatcher.dispatcher import Dispatcher
-from sampan.swarm.dispatcher.liveness import Liveness
+from sampan.swarm.dispatcher.liveness import Claimant, Liveness
 from sampan.swarm.dispatcher.local_link import LocalLink
 from sampan.swarm.dispatcher.logs import LogBroker, TaskLogs
-from sampan.swarm.dispatcher.routes import DispatcherRoutes, OtherManager
+from sampan.swarm.dispatcher.routes import OtherManager, make_dispatcher_routes
 from sampan.swarm.etcd.external import ExternalEtcd
 from sampan.swarm.image_sources import ImageSources
+from sampan.swarm.leader import Component, Routine
 from sampan.swarm.messages import LogLine, LogOptions
 from sampan.swarm.model import Node, Task
 from sampan.swarm.node.duties import (
     AgentContext,
-    Component,
     Duties,
     ManagerContext,
     ManagerSide,
 )
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Store
-from sampan.swarm.volume_places import PlacesCaller, VolumePlaces
+from sampan.swarm.volume_places import VolumePlaces
 from sampan.wire.swarm import NodeSpec
 
 log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class _Managing:
+    dispatcher: Dispatcher
+    broker: LogBroker
+    logs: TaskLogs
 
 
 class SwarmWork:
@@ -100,7 +105,7 @@ class SwarmWork:
         """After the agent has ended: nothing of the swarm stays on this node."""
         await sweep(self._engine, frozenset())
         self._engine.network.attacher = None
-        self._engine.handed.managers = self._engine.shared.managers = None
+        self._engine.shared.managers = None
         await self._engine.moving.leave()
         await self._feed.leave()
         await self._engine.workers.run(partial(shutil.rmtree, self._folder, ignore_errors=True))
@@ -109,30 +114,35 @@ class SwarmWork:
     # --- the duties -------------------------------------------------------------------------------
 
     def _manager(self, context: ManagerContext) -> ManagerSide:
-        managing = _Managing(context, self._clock, self._took, self._gave)
-        routes = DispatcherRoutes(managing.dispatcher, managing.broker).routes()
-        attachments = Attachments(context.store).routes()
-        images = self._engine.handed.routes(context.store)
-        volumes = VolumePlaces(context.store).routes()
-        sources = ImageSources(context.store).routes()
-        events = SwarmEvents(context.store, self._engine.events)
-        return ManagerSide(
-            routes=[*routes, *attachments, *images, *sources, *volumes],
-            components=[managing, events],
+        store = context.store
+        dispatcher = Dispatcher(
+            store, self._clock, lambda: _others(context, up=True), context.is_store_silent
         )
+        broker = LogBroker(dispatcher.find_session)
+        logs = TaskLogs(store, lambda: [broker, *_others(context)])
+        routes = [
+            *make_dispatcher_routes(dispatcher, broker),
+            *Attachments(store).routes(),
+            *ImageSources(store).routes(),
+            *VolumePlaces(store).routes(),
+            self._engine.shared.route_archives(store),
+        ]
+        dispatch = partial(self._dispatch, _Managing(dispatcher, broker, logs))
+        publish = partial(_publish_events, store, self._engine.events)
+        return ManagerSide(routes, [Routine("dispatcher", dispatch), Routine("events", publish)])
 
-    def _took(self, managing: "_Managing") -> None:
+    async def _dispatch(self, managing: _Managing) -> None:
         self._managing = managing
-
-    def _gave(self, managing: "_Managing") -> None:
-        if self._managing is managing:
-            self._managing = None
+        try:
+            await managing.dispatcher.run()
+        finally:
+            if self._managing is managing:
+                self._managing = None
+            await shielded(managing.dispatcher.close, what="sessions of nodes")
 
     def _leader(self, context: ManagerContext) -> Sequence[Component]:
-        def claimants() -> list[OtherManager | _Own]:
-            others = _others(context)
-            own = self._managing
-            return [*others, _Own(own.dispatcher)] if own else list(others)
+        def claimants() -> list[Claimant]:
+            return [*_others(context), *([self._managing.dispatcher] if self._managing else [])]
 
         liveness = Liveness(context.store, self._clock, claimants)
         return [liveness, *components(context.store, self._clock)]
@@ -140,13 +150,8 @@ class SwarmWork:
     def _agent(self, context: AgentContext) -> Component:
         reports = Reports()
         network = self._engine.network
-        attaching = Attaching(AttachmentCaller(context.client, context.managers).ask, network)
-        network.attacher = attaching
-        managers = context.client, context.managers
-        self._engine.handed.managers = self._engine.shared.managers = managers
-        self._engine.moving.member = Membership(
-            context.node_id, context.client, PlacesCaller(context.client, context.managers)
-        )
+        caller = self._engine.shared.managers = self._engine.moving.member = context.caller
+        attaching = network.attacher = Attaching(partial(caller.ask, ATTACH), network)
         description = described(self.system.info())
         node = Node(id=context.node_id, spec=NodeSpec(), description=description)
         executor = EngineExecutor(self._engine, self.system, self._feed.apply, node, attaching)
@@ -167,71 +172,23 @@ class SwarmWork:
                 clock=self._clock,
             ),
             reports=reports,
-            managers=PeerManagers(context.client, context.managers, own=own),
+            managers=PeerManagers(caller.client, caller.managers, own=own),
             clock=self._clock,
             data_path_addr=context.data_path_addr,
             exchange_addr=context.exchange_addr,
         )
-        beside = [self._feed.run, network.watch_nodes, network.catch_up, self._engine.moving.run]
-        return _Agent(agent, beside, self._engine.files)
+        return Routine("agent", partial(self._run_agent, agent))
 
-
-class _Agent:
-    """The agent, with what goes on beside it: the feed's second tries, the watch over nodes."""
-
-    def __init__(
-        self,
-        agent: Agent,
-        beside: Sequence[Callable[[], Coroutine[Any, Any, None]]],
-        files: PayloadFiles,
-    ) -> None:
-        self._agent = agent
-        self._beside = beside
-        self._files = files
-
-    async def run(self) -> None:
+    async def _run_agent(self, agent: Agent) -> None:
+        """Run the agent together with the upkeep of networks and moving volumes."""
+        network, moving = self._engine.network, self._engine.moving
         try:
             async with TaskGroup() as group:
-                for each in self._beside:
-                    group.create_task(each())
-                await self._agent.run()
+                for work in (self._feed.run, network.watch_nodes, network.catch_up, moving.run):
+                    group.create_task(work())
+                await agent.run()
         finally:
-            self._files.close()
-
-
-class _Managing:
-    """A dispatcher while it runs."""
-
-    def __init__(
-        self,
-        context: ManagerContext,
-        clock: Clock,
-        took: Callable[["_Managing"], None],
-        gave: Callable[["_Managing"], None],
-    ) -> None:
-        self.dispatcher = Dispatcher(context.store, clock, lambda: _others(context, up=True))
-        self.broker = LogBroker(self.dispatcher.find_session)
-        self.logs = TaskLogs(context.store, lambda: [self.broker, *_others(context)])
-        self._took = took
-        self._gave = gave
-
-    async def run(self) -> None:
-        self._took(self)
-        try:
-            await self.dispatcher.run()
-        finally:
-            self._gave(self)
-            await shielded(self.dispatcher.close, what="sessions of nodes")
-
-
-class _Own:
-    """This manager's dispatcher among the claimants."""
-
-    def __init__(self, dispatcher: Dispatcher) -> None:
-        self._dispatcher = dispatcher
-
-    async def claims(self) -> Mapping[str, int]:
-        return self._dispatcher.claims()
+            self._engine.files.close()
 
 
 def _others(context: ManagerContext, *, up: bool = False) -> list[OtherManager]:
@@ -245,23 +202,17 @@ def _others(context: ManagerContext, *, up: bool = False) -> list[OtherManager]:
     ]
 
 
-class SwarmEvents:
-    """What happens in the swarm, told to this manager's clients (`docker events`, scope swarm)."""
-
-    def __init__(self, store: Store, events: EventLog) -> None:
-        self._store = store
-        self._events = events
-
-    async def run(self) -> None:
-        with self._store.watch() as commits:
-            async for commit in commits:
-                for event in commit.events:
-                    if (found := happening(event)) is not None:
-                        self._events.publish(
-                            found.type,
-                            found.action,
-                            found.actor_id,
-                            found.attributes,
-                            scope="swarm",
-                            time_ns=found.time_ns or gotime.now_ns(),
-                        )
+async def _publish_events(store: Store, events: EventLog) -> None:
+    """Publish the store's changes to this manager's clients (`docker events`, scope swarm)."""
+    with store.watch() as commits:
+        async for commit in commits:
+            for found in filter(None, map(happening, commit.events)):
+                time_ns = found.time_ns or gotime.now_ns()
+                events.publish(
+                    found.type,
+                    found.action,
+                    found.actor_id,
+                    found.attributes,
+                    scope="swarm",
+                    time_ns=time_ns,
+                )

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 
 from sampan.daemon.containers import Containers
 from sampan.daemon.core import Core
-from sampan.daemon.image_handing import HandedImages
 from sampan.daemon.image_sharing import SharedImages
 from sampan.daemon.images import Images
 from sampan.daemon.instance import Instance
@@ -57,9 +56,13 @@ class Swarming:
             containers=core.containers,
             images=core.storage.images,
             puller=images.puller,
-            handed=HandedImages(images.saver, images.loader),
             shared=SharedImages(
-                core.storage.images, core.storage.content, images.puller, core.workers
+                core.storage.images,
+                core.storage.content,
+                images.puller,
+                images.saver,
+                images.loader,
+                core.workers,
             ),
             network=parts.network,
             events=core.events,

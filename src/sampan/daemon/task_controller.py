@@ -17,7 +17,6 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 
 from sampan.daemon.containers import Lifecycle
-from sampan.daemon.image_handing import HandedImages
 from sampan.daemon.image_sharing import SharedImages
 from sampan.daemon.task_payloads import Payload, PayloadFiles, payloads
 from sampan.daemon.task_renewal import replace_files, stale
@@ -56,7 +55,6 @@ class TaskEngine:
     containers: ContainerRegistry
     images: ImageStore
     puller: Puller
-    handed: HandedImages
     shared: SharedImages
     network: NetworkService
     events: EventLog
@@ -146,7 +144,7 @@ class ContainerController:
                 fields("task.pull_failed", task=self.task.id, image=image, why=error.message)
             )
             if not await self._is_here(image):
-                await self.engine.handed.fetch(self.task)
+                await self.engine.shared.fetch_archive(self.task)
 
     async def _is_here(self, image: str) -> bool:
         try:

@@ -29,14 +29,15 @@ from sampan.lib.bridge import Readable, Writable, consumed, produced
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.log import fields
 from sampan.lib.workers import Workers
+from sampan.swarm import volume_places
 from sampan.swarm.agent.container_spec import LABEL
 from sampan.swarm.agent.executor import NotYet
 from sampan.swarm.model import Task
 from sampan.swarm.moving import moving_volumes
-from sampan.swarm.peer.client import PeerClient, Unreachable
+from sampan.swarm.peer.client import ManagerCaller, Unreachable
 from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
 from sampan.swarm.store.interface import OutOfDate
-from sampan.swarm.volume_places import REMOVE, Asked, Place, PlacesCaller, VolumeBusy
+from sampan.swarm.volume_places import REMOVE, Asked, Place, VolumeBusy
 from sampan.volumes.copies import Copies
 from sampan.volumes.model import NoSuchVolume
 from sampan.volumes.store import VolumeStore
@@ -76,13 +77,6 @@ class NotPlain(InvalidArgument):
         super().__init__(f"volume {name} has options: only plain volumes can be sent")
 
 
-@dataclass(frozen=True, slots=True)
-class Membership:
-    node_id: str
-    client: PeerClient
-    places: PlacesCaller
-
-
 @dataclass(slots=True, eq=False, repr=False)
 class MovingVolumes:
     """`member`: while this node is in a swarm."""
@@ -92,7 +86,7 @@ class MovingVolumes:
     containers: ContainerRegistry
     events: EventLog
     workers: Workers
-    member: Membership | None = None
+    member: ManagerCaller | None = None
     _busy: set[str] = field(default_factory=set)  # volumes that something is being done with
     _offers: set[tuple[str, str]] = field(default_factory=set)  # volume, node that may ask for it
 
@@ -111,7 +105,7 @@ class MovingVolumes:
                 )
                 if mark:
                     asked = Asked(volume=name, task=task.id, mark=mark, node=place.source)
-                    await member.places.copied(asked)
+                    await member.ask(volume_places.COPIED, asked)
 
     async def take_over(self, task: Task) -> None:
         """The task's volumes are here and nobody else's. Raises NotYet, OSError."""
@@ -125,14 +119,14 @@ class MovingVolumes:
                     mark = await self._receive(member, place, asked)
                 await self._claim(member, name, task, place, mark)
 
-    async def _place(self, member: Membership, name: str, task: Task) -> Place:
-        place = await member.places.place(Asked(volume=name, task=task.id))
+    async def _place(self, member: ManagerCaller, name: str, task: Task) -> Place:
+        place = await member.ask(volume_places.PLACE, Asked(volume=name, task=task.id))
         if place.why:
             raise NotYet(place.why)
         return place
 
     async def _claim(
-        self, member: Membership, name: str, task: Task, place: Place, mark: str
+        self, member: ManagerCaller, name: str, task: Task, place: Place, mark: str
     ) -> None:
         found = await self.workers.run(self.copies.find, name)
         is_it = found is not None and found.mark == mark
@@ -140,7 +134,7 @@ class MovingVolumes:
             raise NotYet(f"the copy of volume {name} that this node had is missing")
         asked = Asked(volume=name, task=task.id, version=place.version, mark=mark)
         try:
-            await member.places.claim(asked)
+            await member.ask(volume_places.CLAIM, asked)
         except OutOfDate as error:
             raise NotYet(f"volume {name} was claimed by somebody else meanwhile") from error
         except Conflict as error:
@@ -151,7 +145,7 @@ class MovingVolumes:
         elif found is not None:
             await self.workers.run(self.copies.drop_copy, name)
 
-    async def _receive(self, member: Membership, place: Place, asked: ContentAsked) -> str:
+    async def _receive(self, member: ManagerCaller, place: Place, asked: ContentAsked) -> str:
         """The copy's mark; "" where the source has no such volume: it begins anew."""
         name, mark = asked.volume, secrets.token_hex(16)
         base = await self.workers.run(self.copies.base, name)
@@ -187,8 +181,8 @@ class MovingVolumes:
         asked, member = await call.body(ContentAsked), self._member()
         name = asked.volume
         if (name, call.node_id) not in self._offers:
-            await member.places.check_allowed(
-                Asked(volume=name, task=asked.task, node=call.node_id)
+            await member.ask(
+                volume_places.ALLOWED, Asked(volume=name, task=asked.task, node=call.node_id)
             )
         volume = await self.workers.run(self.volumes.get, name)
         if volume.options:
@@ -202,13 +196,8 @@ class MovingVolumes:
             sent_bytes = self.copies.send(name, call.node_id, asked.mark, base, out)
             log.info(fields("volume.sent", volume=name, to=call.node_id, bytes=sent_bytes))
 
-        response = web.StreamResponse()
-        await response.prepare(call.request)
-        await response.write(SINCE if known else WHOLE)
         async with aclosing(produced(write)) as chunks:
-            async for chunk in chunks:
-                await response.write(chunk)
-        return response
+            return await call.answer_stream(chunks, first=SINCE if known else WHOLE)
 
     def _check_idle(self, name: str) -> None:
         """Raises VolumeBusy while a container runs that can write to it."""
@@ -233,7 +222,7 @@ class MovingVolumes:
         volume = await self.workers.run(self.volumes.get, name)
         if volume.options:
             raise NotPlain(name)
-        target = await member.places.target(Asked(volume=name, node=node))
+        target = await member.ask(volume_places.TARGET, Asked(volume=name, node=node))
         offer = (name, target.node)
         if offer in self._offers:
             raise Conflict(f"volume {name} is being sent to node {target.name} already")
@@ -252,7 +241,7 @@ class MovingVolumes:
     async def _take_offer(self, call: PeerCall) -> web.StreamResponse:
         name = (await call.body(Offered)).volume
         with self._alone(name) as member:
-            source = await member.places.offered(Asked(volume=name, node=call.node_id))
+            source = await member.ask(volume_places.OFFERED, Asked(volume=name, node=call.node_id))
             await self._check_ours(name)
             self._check_idle(name)
             place = Place(source=source.node, source_name=source.name, addr=source.addr)
@@ -261,7 +250,7 @@ class MovingVolumes:
                 raise NoSuchVolume(name)
             self._check_idle(name)
             await self.workers.run(self.copies.put_in_place, name)
-            await member.places.copied(Asked(volume=name, mark=mark, node=call.node_id))
+            await member.ask(volume_places.COPIED, Asked(volume=name, mark=mark, node=call.node_id))
         return call.answer()
 
     async def _check_ours(self, name: str) -> None:
@@ -283,7 +272,7 @@ class MovingVolumes:
         names = await self.workers.run(self.copies.names)
         if not names or self.member is None:
             return
-        for name, what in (await self.member.places.outdated(names)).items():
+        for name, what in (await self.member.ask(volume_places.OUTDATED, names)).items():
             try:
                 with self._alone(name):
                     self._check_idle(name)
@@ -310,13 +299,13 @@ class MovingVolumes:
 
     # --- inside -----------------------------------------------------------------------------------
 
-    def _member(self) -> Membership:
+    def _member(self) -> ManagerCaller:
         if self.member is None:
             raise Conflict("This node is not part of a swarm: volumes are sent among its nodes")
         return self.member
 
     @contextmanager
-    def _alone(self, name: str) -> Iterator[Membership]:
+    def _alone(self, name: str) -> Iterator[ManagerCaller]:
         """Raises NotYet while something else is being done with the volume here."""
         member = self._member()
         if name in self._busy:

@@ -13,17 +13,14 @@ task. Only networks made attachable may be asked for.
 """
 
 import msgspec
-from aiohttp import web
 
 from sampan.errors import Denied, NotFound
 from sampan.swarm.model import Network, Task, TaskStatus, new_id
-from sampan.swarm.peer.client import Managers, PeerClient
-from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
+from sampan.swarm.peer.methods import PeerMethod
+from sampan.swarm.peer.server import PeerRoute
 from sampan.swarm.states import TaskState, has_ended
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.services import AttachedContainer, NetworkAttachmentConfig, TaskSpec
-
-ATTACH = "/attachments"
 
 
 class AttachmentWanted(msgspec.Struct, frozen=True, kw_only=True):
@@ -32,6 +29,9 @@ class AttachmentWanted(msgspec.Struct, frozen=True, kw_only=True):
     network: str
     container_id: str
     names: tuple[str, ...] = ()
+
+
+ATTACH = PeerMethod("/attachments", AttachmentWanted, str)
 
 
 class NotAttachable(Denied):
@@ -75,10 +75,7 @@ class Attachments:
         return None
 
     def routes(self) -> list[PeerRoute]:
-        return [PeerRoute("POST", ATTACH, MEMBERS, self._attach)]
-
-    async def _attach(self, call: PeerCall) -> web.StreamResponse:
-        return call.answer(await self.attach(call.node_id, await call.body(AttachmentWanted)))
+        return [ATTACH.route(self.attach)]
 
 
 def _new_task(node_id: str, network: Network, wanted: AttachmentWanted) -> Task:
@@ -93,15 +90,3 @@ def _new_task(node_id: str, network: Network, wanted: AttachmentWanted) -> Task:
         status=TaskStatus(state=TaskState.NEW, message="created"),
         desired_state=TaskState.RUNNING,
     )
-
-
-class AttachmentCaller:
-    """A node's way to ask whichever manager answers."""
-
-    def __init__(self, client: PeerClient, managers: Managers) -> None:
-        self._client = client
-        self._managers = managers
-
-    async def ask(self, wanted: AttachmentWanted) -> str:
-        """The task's id. Raises NotFound, NotAttachable, NoManager."""
-        return await self._client.call_any(self._managers, "POST", ATTACH, wanted, kind=str)

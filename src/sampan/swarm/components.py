@@ -9,10 +9,10 @@ time. Only the starter and the updates are told of by those that make tasks for 
 """
 
 from collections.abc import Sequence
-from typing import Protocol
 
 from sampan.lib.clock import Clock
 from sampan.swarm.allocator.allocator import Allocator
+from sampan.swarm.leader import Component
 from sampan.swarm.orchestrator.autoscaler import Autoscaler
 from sampan.swarm.orchestrator.enforcer import ConstraintEnforcer
 from sampan.swarm.orchestrator.global_ import GlobalServices
@@ -31,12 +31,6 @@ from sampan.swarm.orchestrator.starter import Starter
 from sampan.swarm.orchestrator.update import Updates
 from sampan.swarm.scheduler.scheduler import Scheduler
 from sampan.swarm.store.interface import Store
-
-
-class Component(Protocol):
-    async def run(self) -> None:
-        """Until cancelled; made anew for the next time."""
-        ...
 
 
 def components(store: Store, clock: Clock) -> Sequence[Component]:

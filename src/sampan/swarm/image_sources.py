@@ -13,7 +13,6 @@ import random
 from collections.abc import Iterator
 
 import msgspec
-from aiohttp import web
 
 from sampan.errors import Denied
 from sampan.oci.reference import parse_reference
@@ -21,12 +20,12 @@ from sampan.swarm.agent.container_spec import container_of
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.moving import exchange_of
 from sampan.swarm.orchestrator.tasks import is_wanted
-from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
+from sampan.swarm.peer.methods import PeerMethod
+from sampan.swarm.peer.server import PeerRoute
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import ObjectMissing, Store
 from sampan.swarm.store.tables import Tables
 
-SOURCES, ALLOWED = "/images/sources", "/images/allowed"
 MOST = 3  # to try before the registry
 
 
@@ -47,6 +46,10 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     nodes: tuple[Source, ...] = ()
     soon: bool = False
+
+
+SOURCES = PeerMethod("/images/sources", ImageAsked, Sources)
+ALLOWED = PeerMethod("/images/allowed", ImageAsked, str)
 
 
 def sources_of(tables: Tables, task: Task) -> Sources:
@@ -112,18 +115,26 @@ def _auth(tables: Tables, task: Task) -> str:
     return service.registry_auth if service is not None else ""
 
 
+def get_task_on(tables: Tables, node_id: str, task_id: str) -> Task:
+    """Return the task. Raises ObjectMissing, also if it is on another node."""
+    task = tables.find(Task, task_id)
+    if task is None or task.node_id != node_id:
+        raise ObjectMissing("task", task_id)
+    return task
+
+
 class ImageSources:
     def __init__(self, store: Store) -> None:
         self._store = store
 
     def find(self, node_id: str, asked: ImageAsked) -> Sources:
         """Raises ObjectMissing for what isn't the caller's task."""
-        return sources_of(self._store.tables, self._task(node_id, asked.task))
+        return sources_of(self._store.tables, get_task_on(self._store.tables, node_id, asked.task))
 
     def image_for(self, source_id: str, asked: ImageAsked) -> str:
         """The image that `asked.node` may have from the caller. Raises Denied."""
         try:
-            task = self._task(asked.node, asked.task)
+            task = get_task_on(self._store.tables, asked.node, asked.task)
         except ObjectMissing as error:
             raise Denied(f"node {asked.node} has no such task") from error
         if not is_wanted(task) or all(
@@ -132,21 +143,5 @@ class ImageSources:
             raise Denied(f"node {asked.node} has its image from elsewhere")
         return container_of(task).Image
 
-    def _task(self, node_id: str, task_id: str) -> Task:
-        task = self._store.tables.find(Task, task_id)
-        if task is None or task.node_id != node_id:
-            raise ObjectMissing("task", task_id)
-        return task
-
     def routes(self) -> list[PeerRoute]:
-        return [
-            PeerRoute("POST", SOURCES, MEMBERS, self._find),
-            PeerRoute("POST", ALLOWED, MEMBERS, self._allowed),
-        ]
-
-    async def _find(self, call: PeerCall) -> web.StreamResponse:
-        return call.answer(self.find(call.node_id, await call.body(ImageAsked)))
-
-    async def _allowed(self, call: PeerCall) -> web.StreamResponse:
-        await self._store.refresh()
-        return call.answer(self.image_for(call.node_id, await call.body(ImageAsked)))
+        return [SOURCES.route(self.find), ALLOWED.route(self.image_for, before=self._store.refresh)]

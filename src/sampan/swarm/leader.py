@@ -18,6 +18,7 @@ from typing import Protocol
 
 from sampan.errors import SampanError
 from sampan.lib.clock import NANOS
+from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent
 from sampan.swarm.etcd.members import Roster, Status
@@ -31,7 +32,19 @@ STUCK_NS = 60 * NANOS
 
 
 class Component(Protocol):
-    async def run(self) -> None: ...
+    async def run(self) -> None:
+        """Work until cancelled. A component that raises is logged and started again."""
+
+
+@dataclass(frozen=True, slots=True)
+class Routine:
+    """A function as a component; `name` is for the log."""
+
+    name: str
+    work: Callable[[], Awaitable[None]]
+
+    async def run(self) -> None:
+        await self.work()
 
 
 class Crew:
@@ -45,7 +58,7 @@ class Crew:
         loop = asyncio.get_running_loop()
         self._components += components
         for component in components:
-            name = type(component).__name__
+            name = component.name if isinstance(component, Routine) else type(component).__name__
             self._tasks.append(loop.create_task(_kept(component, name), name=name))
 
     async def stop(self) -> None:

@@ -165,6 +165,7 @@ class Node(Object, frozen=True, kw_only=True, omit_defaults=True):
     data_path_addr: str = ""  # tunnel end of overlay networks
     attachments: tuple[Attachment, ...] = ()  # its gateway in overlays that need one (ingress)
     exchange_addr: str = ""  # host:port where a worker gives volumes and images to other nodes
+    offers: tuple[tuple[str, str], ...] = ()  # volumes that it has begun to send, and to which node
 
     @property
     def unique_name(self) -> str | None:
@@ -235,6 +236,10 @@ class Service(Object, frozen=True, kw_only=True, omit_defaults=True):
     update_status: UpdateStatus | None = None
     job: JobStatus | None = None
     scaling: ScalingStatus = ScalingStatus()
+
+    @property
+    def update_state(self) -> str:
+        return self.update_status.state if self.update_status else ""
 
     @property
     def unique_name(self) -> str | None:

@@ -105,7 +105,7 @@ class Schedule:
         ):
             return (23 - local.hour) * 3600 + (60 - local.minute) * MINUTE_S
         if local.hour not in self.hours or not self._fits_day(local):
-            return (30 - local.minute % 30) * MINUTE_S
+            return (15 - local.minute % 15) * MINUTE_S
         return MINUTE_S
 
 

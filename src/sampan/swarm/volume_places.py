@@ -11,10 +11,15 @@
 `claim` comes before every start of such a task, wherever it is, and each changes the volume's
 record. So a task that began meanwhile where the content was makes the other's claim fail, and what
 that had fetched is fetched again: at no time two tasks write.
+
+A node speaks only for its own tasks, while they are wanted. `sampan volume send` has no task: the
+sender names the `target`, which is noted as its offer, and only that target may report the copy.
 """
 
+from contextlib import suppress
+from types import NoneType
+
 import msgspec
-from aiohttp import web
 from msgspec.structs import replace
 
 from sampan.errors import Conflict, Denied, NotFound
@@ -23,16 +28,23 @@ from sampan.swarm.control.lookup import find
 from sampan.swarm.model import Node, Task, Volume, VolumeCopy, new_id
 from sampan.swarm.moving import exchange_of, label, moving_volumes, whereabouts
 from sampan.swarm.orchestrator.tasks import is_on_node, is_wanted
-from sampan.swarm.peer.client import Managers, PeerClient
-from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
+from sampan.swarm.peer.methods import PeerMethod
+from sampan.swarm.peer.server import PeerRoute
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.interface import Create, ObjectMissing, OutOfDate, Store, Update
+from sampan.swarm.store.interface import (
+    Change,
+    Create,
+    ObjectMissing,
+    OutOfDate,
+    Store,
+    Update,
+    update_node,
+)
 
-PLACE, CLAIM, COPIED = "/volumes/place", "/volumes/claim", "/volumes/copied"
-ALLOWED, OUTDATED = "/volumes/allowed", "/volumes/outdated"
-TARGET, OFFERED = "/volumes/target", "/volumes/offered"
 ATTEMPTS = 10
 REMOVE, SET_ASIDE = "remove", "set aside"
+MAY_SEND = "org.sampan.send-volumes"  # a label of nodes: managers alone can set it
+MOST_OFFERS = 100  # remembered for each node: a send that fails leaves its offer behind
 
 
 class Asked(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -62,6 +74,15 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     node: str
     name: str
     addr: str
+
+
+PLACE = PeerMethod("/volumes/place", Asked, Place)
+CLAIM = PeerMethod("/volumes/claim", Asked, int)
+COPIED = PeerMethod("/volumes/copied", Asked, NoneType)
+ALLOWED = PeerMethod("/volumes/allowed", Asked, NoneType)
+OUTDATED = PeerMethod("/volumes/outdated", list[str], dict[str, str])
+TARGET = PeerMethod("/volumes/target", Asked, Target)
+OFFERED = PeerMethod("/volumes/offered", Asked, Target)
 
 
 class VolumeBusy(Conflict):
@@ -97,8 +118,6 @@ class VolumePlaces:
         """From now on the volume is on the caller's node. Raises OutOfDate, VolumeBusy."""
         task, _ = self._task(node_id, asked)
         tables = self._store.tables
-        if not is_wanted(task):
-            raise ObjectMissing("task", task.id)
         found = tables.find_named(Volume, asked.volume)
         if (found.version if found is not None else 0) != asked.version:
             raise OutOfDate
@@ -131,23 +150,35 @@ class VolumePlaces:
             raise VolumeBusy(volume.name, f"task {holder.name} on node {label(node)}")
 
     async def copied(self, node_id: str, asked: Asked) -> None:
-        """The caller has a whole copy, made just now."""
-        if asked.task:
-            self._task(node_id, asked)
-        copy = VolumeCopy(mark=asked.mark, taken_ns=gotime.now_ns(), task_id=asked.task)
+        """Record that the caller has just made a whole copy, for its task or after an offer.
+
+        Raises ObjectMissing, Denied, OutOfDate.
+        """
         for _ in range(ATTEMPTS):
-            found = self._store.tables.find_named(Volume, asked.volume)
-            if found is None:
-                new = Volume(id=new_id(), name=asked.volume, node_id=asked.node)
-                change: Create | Update = Create(replace(new, copies={node_id: copy}))
-            else:
-                change = Update(replace(found, copies={**found.copies, node_id: copy}))
-            try:
-                await self._store.apply(change)
-            except OutOfDate:
-                continue
-            return
+            with suppress(OutOfDate):
+                await self._store.apply(*self._plan_copy(node_id, asked))
+                return
         raise OutOfDate
+
+    def _plan_copy(self, node_id: str, asked: Asked) -> list[Change]:
+        tables = self._store.tables
+        changes: list[Change] = []
+        if asked.task:
+            task, mode = self._task(node_id, asked)
+            home = whereabouts(tables, task, asked.volume, mode).node_id
+            if not home:
+                raise Denied(f"no node has volume {asked.volume}")
+        else:
+            source = self._get_sender(node_id, asked)
+            home = source.id
+            offers = tuple(each for each in source.offers if each != (asked.volume, node_id))
+            changes.append(Update(replace(source, offers=offers)))
+        copy = VolumeCopy(mark=asked.mark, taken_ns=gotime.now_ns(), task_id=asked.task)
+        found = tables.find_named(Volume, asked.volume)
+        if found is None:
+            new = Volume(id=new_id(), name=asked.volume, node_id=home, copies={node_id: copy})
+            return [*changes, Create(new)]
+        return [*changes, Update(replace(found, copies={**found.copies, node_id: copy}))]
 
     def check_allowed(self, source_id: str, asked: Asked) -> None:
         """Whether `asked.node` may have the volume from the caller. Raises Denied."""
@@ -158,13 +189,34 @@ class VolumePlaces:
         if whereabouts(self._store.tables, task, asked.volume, mode).node_id != source_id:
             raise Denied(f"volume {asked.volume} isn't on this node any more")
 
-    def offered(self, asked: Asked) -> Target:
-        """Where a node is that offers its volume. Raises Denied unless it is that one's."""
-        tables = self._store.tables
-        source, volume = tables.find(Node, asked.node), tables.find_named(Volume, asked.volume)
-        if source is None or (volume is not None and volume.node_id != source.id):
-            raise Denied(f"volume {asked.volume} isn't on node {asked.node}")
+    def offered(self, node_id: str, asked: Asked) -> Target:
+        """Return the address of the node that offers the caller a volume. Raises Denied."""
+        source = self._get_sender(node_id, asked)
         return Target(node=source.id, name=label(source), addr=exchange_of(source))
+
+    def _get_sender(self, node_id: str, asked: Asked) -> Node:
+        """Return `asked.node` if it may send the volume and has offered it. Raises Denied."""
+        source = self._check_sender(asked.node, asked.volume)
+        if (asked.volume, node_id) not in source.offers:
+            raise Denied(f"node {label(source)} hasn't offered volume {asked.volume} to this node")
+        return source
+
+    def _check_sender(self, node_id: str, name: str) -> Node:
+        """Return the node if it has the volume, or if it is trusted and the volume is unknown.
+
+        Raises Denied.
+        """
+        tables = self._store.tables
+        node, volume = tables.find(Node, node_id), tables.find_named(Volume, name)
+        if node is None or (volume is not None and volume.node_id != node_id):
+            raise Denied(f"volume {name} isn't on node {node_id}")
+        is_trusted = node.role == "manager" or (node.spec.Labels or {}).get(MAY_SEND) == "true"
+        if volume is None and not is_trusted:
+            raise Denied(
+                f"volume {name} doesn't move with a task, so a worker may send it only after this "
+                f"on a manager: sampan node update --label-add {MAY_SEND}=true {label(node)}"
+            )
+        return node
 
     async def outdated(self, node_id: str, names: list[str]) -> dict[str, str]:
         """Of these volumes of the caller those that it needn't have any more, and what to do."""
@@ -186,7 +238,7 @@ class VolumePlaces:
             found[name] = SET_ASIDE if node_id in volume.given_up else REMOVE
         return found
 
-    def target(self, node_id: str, asked: Asked) -> Target:
+    async def target(self, node_id: str, asked: Asked) -> Target:
         """For the caller, which wants to send its volume there. Raises NoSuch, Conflict."""
         tables = self._store.tables
         node = find(tables, Node, asked.node)
@@ -200,84 +252,32 @@ class VolumePlaces:
         if node.status.state == NodeState.DOWN or not exchange_of(node):
             word = "is down" if node.status.state == NodeState.DOWN else "is of an older version"
             raise Conflict(f"node {label(node)} {word}")
+        self._check_sender(node_id, asked.volume)
+        offer = (asked.volume, node.id)
+
+        def add_offer(sender: Node) -> Node:
+            others = [each for each in sender.offers if each != offer]
+            return replace(sender, offers=(*others, offer)[-MOST_OFFERS:])
+
+        await update_node(self._store, node_id, add_offer)
         return Target(node=node.id, name=label(node), addr=exchange_of(node))
 
     def _task(self, node_id: str, asked: Asked) -> tuple[Task, str]:
         """With `yes` or `force`. Raises ObjectMissing."""
         task = self._store.tables.find(Task, asked.task)
         mode = moving_volumes(task).get(asked.volume) if task is not None else None
-        if task is None or task.node_id != node_id or mode is None:
+        if task is None or task.node_id != node_id or mode is None or not is_wanted(task):
             raise ObjectMissing("task", asked.task)
         return task, mode
 
-    # --- over the network -------------------------------------------------------------------------
-
     def routes(self) -> list[PeerRoute]:
+        refresh = self._store.refresh
         return [
-            PeerRoute("POST", PLACE, MEMBERS, self._place),
-            PeerRoute("POST", CLAIM, MEMBERS, self._claim),
-            PeerRoute("POST", COPIED, MEMBERS, self._copied),
-            PeerRoute("POST", ALLOWED, MEMBERS, self._allowed),
-            PeerRoute("POST", OUTDATED, MEMBERS, self._outdated),
-            PeerRoute("POST", TARGET, MEMBERS, self._target),
-            PeerRoute("POST", OFFERED, MEMBERS, self._offered),
+            PLACE.route(self.place, before=refresh),
+            CLAIM.route(self.claim),
+            COPIED.route(self.copied, before=refresh),
+            ALLOWED.route(self.check_allowed, before=refresh),
+            OUTDATED.route(self.outdated, before=refresh),
+            TARGET.route(self.target, before=refresh),
+            OFFERED.route(self.offered, before=refresh),
         ]
-
-    async def _place(self, call: PeerCall) -> web.StreamResponse:
-        await self._store.refresh()
-        return call.answer(self.place(call.node_id, await call.body(Asked)))
-
-    async def _claim(self, call: PeerCall) -> web.StreamResponse:
-        return call.answer(await self.claim(call.node_id, await call.body(Asked)))
-
-    async def _copied(self, call: PeerCall) -> web.StreamResponse:
-        await self.copied(call.node_id, await call.body(Asked))
-        return call.answer()
-
-    async def _allowed(self, call: PeerCall) -> web.StreamResponse:
-        await self._store.refresh()
-        self.check_allowed(call.node_id, await call.body(Asked))
-        return call.answer()
-
-    async def _outdated(self, call: PeerCall) -> web.StreamResponse:
-        await self._store.refresh()
-        return call.answer(await self.outdated(call.node_id, await call.body(list[str])))
-
-    async def _target(self, call: PeerCall) -> web.StreamResponse:
-        await self._store.refresh()
-        return call.answer(self.target(call.node_id, await call.body(Asked)))
-
-    async def _offered(self, call: PeerCall) -> web.StreamResponse:
-        await self._store.refresh()
-        return call.answer(self.offered(await call.body(Asked)))
-
-
-class PlacesCaller:
-    """A node's way to ask whichever manager answers. Raises what that says, NoManager."""
-
-    def __init__(self, client: PeerClient, managers: Managers) -> None:
-        self._client = client
-        self._managers = managers
-
-    async def place(self, asked: Asked) -> Place:
-        return await self._client.call_any(self._managers, "POST", PLACE, asked, kind=Place)
-
-    async def claim(self, asked: Asked) -> int:
-        return await self._client.call_any(self._managers, "POST", CLAIM, asked, kind=int)
-
-    async def copied(self, asked: Asked) -> None:
-        await self._client.call_any(self._managers, "POST", COPIED, asked, kind=type(None))
-
-    async def check_allowed(self, asked: Asked) -> None:
-        await self._client.call_any(self._managers, "POST", ALLOWED, asked, kind=type(None))
-
-    async def outdated(self, names: list[str]) -> dict[str, str]:
-        return await self._client.call_any(
-            self._managers, "POST", OUTDATED, names, kind=dict[str, str]
-        )
-
-    async def target(self, asked: Asked) -> Target:
-        return await self._client.call_any(self._managers, "POST", TARGET, asked, kind=Target)
-
-    async def offered(self, asked: Asked) -> Target:
-        return await self._client.call_any(self._managers, "POST", OFFERED, asked, kind=Target)

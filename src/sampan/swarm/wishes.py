@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from sampan.errors import InvalidArgument
 from sampan.lib.clock import NANOS
 from sampan.lib.goduration import parse_duration_ns
+from sampan.lib.labels import HEALTH_ON_FAILURE
 from sampan.swarm.orchestrator.policies import networks_of
 from sampan.swarm.orchestrator.scaling import Scaling
 from sampan.swarm.schedules import Schedule, parse_schedule
@@ -191,6 +192,26 @@ def check_wishes(spec: ServiceSpec) -> None:
     _scaling(spec)
     if _pace(spec) and spec.Mode.Replicated is None:
         raise InvalidArgument("only replicated services can be rebalanced")
+
+
+def list_label_warnings(spec: ServiceSpec) -> list[str]:
+    """Return a warning for each `org.sampan.` label that has no effect where it stands."""
+    container, own = spec.TaskTemplate.ContainerSpec, spec.Labels or {}
+    inner = (container.Labels if container else None) or {}
+    found = [
+        f"label {key} is unknown and has no effect"
+        for key in {**own, **inner}
+        if key.startswith(PREFIX) and key not in {*KNOWN, HEALTH_ON_FAILURE}
+    ]
+    found += [
+        f"label {key} has no effect on containers: give it to the service (--label; in a stack "
+        "file under deploy: labels:)"
+        for key in inner
+        if key in KNOWN and key not in own
+    ]
+    if HEALTH_ON_FAILURE in own:
+        found.append(f"label {HEALTH_ON_FAILURE} has no effect on a service: it is for containers")
+    return [f"service {spec.Name}: {text}" for text in found]
 
 
 def _duration(key: str, text: str) -> int:

@@ -1,5 +1,7 @@
 """Tasks by which plain containers are in networks of the swarm."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 
@@ -10,27 +12,22 @@ from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, Update
 from sampan.swarm.store.memory import MemoryStore
 
-pytestmark = pytest.mark.anyio
-
 WANTED = AttachmentWanted(network="app", container_id="c1", names=("shell",))
 
 
 @pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
-@pytest.fixture
-async def store() -> MemoryStore:
+def store() -> MemoryStore:
     made = MemoryStore()
-    await made.apply(
-        Create(Network(id="n1", name="app", attachable=True)),
-        Create(Network(id="n2", name="closed")),
+    asyncio.run(
+        made.apply(
+            Create(Network(id="n1", name="app", attachable=True)),
+            Create(Network(id="n2", name="closed")),
+        )
     )
     return made
 
 
-async def test_a_container_gets_a_task_of_its_node(store: MemoryStore) -> None:
+async def test_a_container_gets_a_task_of_its_node(store: MemoryStore):
     task_id = await Attachments(store).attach("node1", WANTED)
     task = store.tables.find(Task, task_id)
     assert task is not None
@@ -46,7 +43,7 @@ async def test_a_container_gets_a_task_of_its_node(store: MemoryStore) -> None:
     assert task.spec.NetworkAttachmentSpec.ContainerID == "c1"
 
 
-async def test_asking_again_gives_the_same_task_while_it_lasts(store: MemoryStore) -> None:
+async def test_asking_again_gives_the_same_task_while_it_lasts(store: MemoryStore):
     attachments = Attachments(store)
     first = await attachments.attach("node1", WANTED)
     assert await attachments.attach("node1", replace(WANTED, network="n1")) == first
@@ -58,7 +55,7 @@ async def test_asking_again_gives_the_same_task_while_it_lasts(store: MemoryStor
     assert await attachments.attach("node1", WANTED) != first
 
 
-async def test_only_attachable_networks(store: MemoryStore) -> None:
+async def test_only_attachable_networks(store: MemoryStore):
     with pytest.raises(NotAttachable, match="network closed not manually attachable"):
         await Attachments(store).attach("node1", replace(WANTED, network="closed"))
     with pytest.raises(NotFound, match="network nosuch not found"):

@@ -7,7 +7,6 @@ from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.scheduler.filters import EncryptionFilter
 from sampan.swarm.scheduler.nodeset import NodeInfo
 from sampan.swarm.store.memory import MemoryStore
-from simulation.virtual import run
 from unit.swarm.agent.fake_node import begin, node, task
 
 
@@ -22,20 +21,17 @@ def placed(number: int) -> Task:
     return replace(task(f"t{number}"), node_id=f"n{number}", networks=(place,))
 
 
-def test_nodes_in_the_network_get_each_other_s_keys() -> None:
-    async def scenario() -> None:
-        store = MemoryStore()
-        secret = Network(
-            id="secret", name="secret", driver="overlay", vni=4097, options={"encrypted": ""}
-        )
-        nodes = [member(1, "one"), member(2, "two"), member(3, "three")]
-        await begin(store, secret, *nodes, placed(1), placed(2))
-        states = NetworkStates(store.tables)
-        assert states.of("n1")[0].keys == {"192.0.2.1": "one", "192.0.2.2": "two"}
-        fits = EncryptionFilter.of(placed(1), store.tables)
-        assert fits is not None
-        assert fits.check(NodeInfo(nodes[0]))
-        assert not fits.check(NodeInfo(member(4, "")))
-        assert EncryptionFilter.of(task("plain"), store.tables) is None
-
-    run(scenario())
+async def test_nodes_in_the_network_get_each_other_s_keys():
+    store = MemoryStore()
+    secret = Network(
+        id="secret", name="secret", driver="overlay", vni=4097, options={"encrypted": ""}
+    )
+    nodes = [member(1, "one"), member(2, "two"), member(3, "three")]
+    await begin(store, secret, *nodes, placed(1), placed(2))
+    states = NetworkStates(store.tables)
+    assert states.of("n1")[0].keys == {"192.0.2.1": "one", "192.0.2.2": "two"}
+    fits = EncryptionFilter.of(placed(1), store.tables)
+    assert fits is not None
+    assert fits.check(NodeInfo(nodes[0]))
+    assert not fits.check(NodeInfo(member(4, "")))
+    assert EncryptionFilter.of(task("plain"), store.tables) is None

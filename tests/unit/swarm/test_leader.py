@@ -81,25 +81,22 @@ class _Labelled(Reconciler[str]):
             yield [Update(Network(id=key, name="n", labels={"a": ""}, version=network.version))]
 
 
-def test_a_leader_that_can_write_nothing_gives_up_its_lead():
-    async def play():
-        roster, store = _Roster(), _Store(VirtualClock().now_ns)
-        handed = []
+async def test_a_leader_that_can_write_nothing_gives_up_its_lead():
+    roster, store = _Roster(), _Store(VirtualClock().now_ns)
+    handed = []
 
-        async def hand_over():
-            handed.append(asyncio.get_running_loop().time())
-            roster.leader = "other"
+    async def hand_over():
+        handed.append(asyncio.get_running_loop().time())
+        roster.leader = "other"
 
-        leadership = Leadership(roster, lambda: [_Labelled(store, VirtualClock())], hand_over)
-        task = asyncio.create_task(leadership.run())
-        await store.apply(Create(Network(id=new_id(), name="n")))
-        await asyncio.sleep(2 * STUCK_NS / NANOS)
-        assert not handed
-        store.is_cut_off = True
-        await MemoryStore.apply(store, Create(Network(id=new_id(), name="m")))
-        await asyncio.sleep(2 * STUCK_NS / NANOS)
-        assert len(handed) == 1
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
-
-    run(play())
+    leadership = Leadership(roster, lambda: [_Labelled(store, VirtualClock())], hand_over)
+    task = asyncio.create_task(leadership.run())
+    await store.apply(Create(Network(id=new_id(), name="n")))
+    await asyncio.sleep(2 * STUCK_NS / NANOS)
+    assert not handed
+    store.is_cut_off = True
+    await MemoryStore.apply(store, Create(Network(id=new_id(), name="m")))
+    await asyncio.sleep(2 * STUCK_NS / NANOS)
+    assert len(handed) == 1
+    task.cancel()
+    await asyncio.gather(task, return_exceptions=True)

@@ -30,13 +30,6 @@ from sampan.wire.services import (
 )
 from sampan.wire.swarm import NodeSpec
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
 
 def node(name: str, *, state: NodeState = NodeState.READY, version: int = 0) -> Node:
     number = int(name[1:])
@@ -108,7 +101,7 @@ def front(states: tuple[OverlayState, ...]) -> OverlayState:
     return next(state for state in states if state.name == "front")
 
 
-async def test_a_service_on_two_nodes() -> None:
+async def test_a_service_on_two_nodes():
     store = await swarm(node("n1"), node("n2"), service("web"), task(1, "n1"), task(2, "n2"))
     found = front(NetworkStates(store.tables).of("n1"))
     assert found.peers == (
@@ -121,7 +114,7 @@ async def test_a_service_on_two_nodes() -> None:
     assert OverlayName(names=("web.1.t1",), address="10.0.1.11") in found.tasks
 
 
-async def test_a_node_without_a_task_has_ingress_alone() -> None:
+async def test_a_node_without_a_task_has_ingress_alone():
     web = service("web", ports=(PORT,))
     store = await swarm(node("n1"), node("n2"), web, task(1, "n1"))
     (mesh,) = NetworkStates(store.tables).of("n2")
@@ -155,26 +148,26 @@ async def test_who_is_reachable_and_who_is_led_to(
     assert ("10.0.1.12" in found.services[0].backends) == is_backend
 
 
-async def test_tasks_of_a_node_that_is_down_are_not_led_to() -> None:
+async def test_tasks_of_a_node_that_is_down_are_not_led_to():
     nodes = node("n1"), node("n2", state=NodeState.DOWN)
     store = await swarm(*nodes, service("web"), task(1, "n1"), task(2, "n2"))
     assert front(NetworkStates(store.tables).of("n1")).services[0].backends == ("10.0.1.11",)
 
 
-async def test_dns_round_robin_has_no_virtual_address() -> None:
+async def test_dns_round_robin_has_no_virtual_address():
     store = await swarm(node("n1"), service("web", mode="dnsrr"), task(1, "n1"))
     (web,) = front(NetworkStates(store.tables).of("n1")).services
     assert (web.vip, web.backends) == ("", ("10.0.1.11",))
 
 
-async def test_a_service_without_tasks_keeps_its_name() -> None:
+async def test_a_service_without_tasks_keeps_its_name():
     store = await swarm(node("n1"), service("web"), service("db"), task(1, "n1", service_name="db"))
     names = {state.name: state for state in front(NetworkStates(store.tables).of("n1")).services}
     assert names["web"].backends == ()
     assert names["web"].vip == "10.0.1.2"
 
 
-async def test_a_plain_container_is_called_what_it_was_attached_with() -> None:
+async def test_a_plain_container_is_called_what_it_was_attached_with():
     place = Attachment(
         network_id="front", addresses=("10.0.1.30/24",), aliases=("shell", "0123456789ab")
     )
@@ -191,7 +184,7 @@ async def test_a_plain_container_is_called_what_it_was_attached_with() -> None:
     assert found.services == ()
 
 
-async def test_following_commits_gives_what_starting_afresh_gives() -> None:
+async def test_following_commits_gives_what_starting_afresh_gives():
     store = await swarm(node("n1"), node("n2"), service("web", ports=(PORT,)))
     states = NetworkStates(store.tables)
     with store.watch() as commits:
@@ -223,7 +216,7 @@ def _changed(store: MemoryStore, item: Item) -> Item:
     return msgspec.structs.replace(item, version=found.version)
 
 
-async def test_what_states_do_not_show_changes_nothing() -> None:
+async def test_what_states_do_not_show_changes_nothing():
     store = await swarm(node("n1"), service("web"), task(1, "n1"))
     states = NetworkStates(store.tables)
     before = states.of("n1")
@@ -237,7 +230,7 @@ async def test_what_states_do_not_show_changes_nothing() -> None:
     assert all(one is other for one, other in zip(before, states.of("n1"), strict=True))
 
 
-async def test_a_change_touches_its_own_networks_only() -> None:
+async def test_a_change_touches_its_own_networks_only():
     """Ten thousand tasks in other networks are not looked at: none of their states is made anew."""
     store = await swarm(node("n1"), service("web"), task(1, "n1"))
     await store.apply(Create(network("back", 2)))

@@ -13,7 +13,7 @@ from sampan.swarm.store.interface import (
     Update,
 )
 from sampan.swarm.store.memory import MemoryStore
-from simulation.virtual import VirtualClock, run
+from simulation.virtual import VirtualClock
 
 
 class _Labelled(Reconciler[str]):
@@ -79,50 +79,38 @@ async def _settled(store: _Store, part: _Labelled, seconds: float) -> int:
     return sum("seen" in network.labels for network in store.tables.all(Network))
 
 
-def test_many_keys_share_transactions_and_none_is_too_large() -> None:
-    async def play() -> None:
-        store = _Store()
-        await store.apply(*_networks(2 * BATCH + 10))
-        assert await _settled(store, _Labelled(store), 0.1) == 2 * BATCH + 10
-        assert store.sizes[1:] == [BATCH, BATCH, 10]
-
-    run(play())
+async def test_many_keys_share_transactions_and_none_is_too_large():
+    store = _Store()
+    await store.apply(*_networks(2 * BATCH + 10))
+    assert await _settled(store, _Labelled(store), 0.1) == 2 * BATCH + 10
+    assert store.sizes[1:] == [BATCH, BATCH, 10]
 
 
-def test_one_lost_race_costs_the_others_nothing() -> None:
-    async def play() -> None:
-        store = _Store()
-        await store.apply(*_networks(5))
-        store.stale.add("n3")
-        part = _Labelled(store)
-        assert await _settled(store, part, 0.01) == 4
-        assert part.given_back == ["n3"]
-        assert await _settled(store, part, 0.1) == 5
-
-    run(play())
+async def test_one_lost_race_costs_the_others_nothing():
+    store = _Store()
+    await store.apply(*_networks(5))
+    store.stale.add("n3")
+    part = _Labelled(store)
+    assert await _settled(store, part, 0.01) == 4
+    assert part.given_back == ["n3"]
+    assert await _settled(store, part, 0.1) == 5
 
 
-def test_without_quorum_it_tries_again_each_second() -> None:
-    async def play() -> None:
-        store = _Store()
-        await store.apply(*_networks(2))
-        store.refusals = [NoQuorum(), NoQuorum()]
-        part = _Labelled(store)
-        assert await _settled(store, part, 1.9) == 0
-        store.refusals = [NoQuorum()]
-        assert await _settled(store, part, 1.1) == 2
-
-    run(play())
+async def test_without_quorum_it_tries_again_each_second():
+    store = _Store()
+    await store.apply(*_networks(2))
+    store.refusals = [NoQuorum(), NoQuorum()]
+    part = _Labelled(store)
+    assert await _settled(store, part, 1.9) == 0
+    store.refusals = [NoQuorum()]
+    assert await _settled(store, part, 1.1) == 2
 
 
-def test_one_object_that_cannot_be_planned_stops_no_other() -> None:
-    async def play() -> None:
-        store = _Store()
-        await store.apply(*_networks(3))
-        part = _Labelled(store)
-        part.broken = "n1"
-        assert await _settled(store, part, 1) == 2
-        part.broken = ""
-        assert await _settled(store, part, 11) == 3
-
-    run(play())
+async def test_one_object_that_cannot_be_planned_stops_no_other():
+    store = _Store()
+    await store.apply(*_networks(3))
+    part = _Labelled(store)
+    part.broken = "n1"
+    assert await _settled(store, part, 1) == 2
+    part.broken = ""
+    assert await _settled(store, part, 11) == 3

@@ -22,7 +22,7 @@ from sampan.swarm.model import Task
 
 log = logging.getLogger(__name__)
 
-TOGETHER = 2000  # lines of one message: short batches share it
+TOGETHER, TOGETHER_BYTES = 2000, 64 << 10  # short batches share a message until it has as much
 QUEUED = 4  # batches
 
 Batches = asyncio.Queue[Sequence[LogLine] | str | None]
@@ -98,6 +98,7 @@ class LogSending:
         while readers:
             found: list[LogLine] = []
             errors: list[str] = []
+            size_bytes = 0
             batch = await lines.get()
             while True:
                 if batch is None:
@@ -106,7 +107,8 @@ class LogSending:
                     errors.append(batch)
                 else:
                     found += batch
-                if len(found) >= TOGETHER or lines.empty():
+                    size_bytes += sum(len(line.data) for line in batch)
+                if len(found) >= TOGETHER or size_bytes >= TOGETHER_BYTES or lines.empty():
                     break
                 batch = lines.get_nowait()
             message = LogLines(

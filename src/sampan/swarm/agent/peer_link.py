@@ -10,27 +10,14 @@ import msgspec
 
 from sampan.lib.clock import NANOS
 from sampan.swarm.agent.link import Link
+from sampan.swarm.dispatcher import routes
 from sampan.swarm.dispatcher.dispatcher import PERIOD_NS
-from sampan.swarm.dispatcher.routes import (
-    BEAT,
-    LOGS,
-    PASSED,
-    REPORT,
-    SESSION,
-    SETTLED,
-    Beat,
-    Logged,
-    Passed,
-    Reported,
-    Settled,
-)
 from sampan.swarm.dispatcher.sessions import KEEPALIVE_NS
 from sampan.swarm.messages import DOWN, Down, Hello, LogLines, Report, Welcome
 from sampan.swarm.peer.client import Managers as Addresses
 from sampan.swarm.peer.client import NoManager, PeerClient, Unreachable
 
 SILENCE_S = 3 * KEEPALIVE_NS / NANOS
-REPORT_S = 15.0  # the store may be looking for a leader
 
 
 class PeerLink:
@@ -47,7 +34,7 @@ class PeerLink:
 
     @asynccontextmanager
     async def session(self, hello: Hello) -> AsyncIterator[AsyncIterator[Down]]:
-        stream = self._client.stream(self._address, SESSION, hello, silence_s=SILENCE_S)
+        stream = self._client.stream(self._address, routes.SESSION, hello, silence_s=SILENCE_S)
         async with stream as lines:
             yield self._messages(lines)
 
@@ -64,33 +51,22 @@ class PeerLink:
     async def beat(self, session: str) -> int:
         timeout_s = max(1.0, self._period_ns / NANOS)
         self._period_ns = await self._client.call(
-            self._address, "POST", BEAT, Beat(session), kind=int, timeout_s=timeout_s
+            self._address, routes.BEAT, routes.Beat(session), timeout_s=timeout_s
         )
         return self._period_ns
 
     async def passed(self, session: str, number: int) -> None:
-        asked = Passed(session, number)
-        await self._client.call(self._address, "POST", PASSED, asked, kind=type(None))
+        await self._client.call(self._address, routes.PASSED, routes.Passed(session, number))
 
     async def settled(self, session: str, revision: int) -> None:
-        asked = Settled(session, revision)
-        await self._client.call(self._address, "POST", SETTLED, asked, kind=type(None))
+        await self._client.call(self._address, routes.SETTLED, routes.Settled(session, revision))
 
     async def report(self, session: str, reports: Sequence[Report]) -> None:
-        await self._client.call(
-            self._address,
-            "POST",
-            REPORT,
-            Reported(session, tuple(reports)),
-            kind=type(None),
-            timeout_s=REPORT_S,
-        )
+        asked = routes.Reported(session, tuple(reports))
+        await self._client.call(self._address, routes.REPORT, asked)
 
     async def logs(self, session: str, lines: LogLines) -> bool:
-        # without a bound: a slow reader holds the answer back, and the session ends it if need be
-        return await self._client.call(
-            self._address, "POST", LOGS, Logged(session, lines), kind=bool, timeout_s=3600
-        )
+        return await self._client.call(self._address, routes.LOGS, routes.Logged(session, lines))
 
 
 class PeerManagers:

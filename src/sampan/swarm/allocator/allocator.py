@@ -30,7 +30,6 @@ from sampan.swarm.allocator.endpoints import (
 from sampan.swarm.allocator.ports import Ports
 from sampan.swarm.model import (
     Attachment,
-    Cluster,
     Network,
     Node,
     Object,
@@ -199,7 +198,7 @@ class Allocator(Reconciler[Key]):
         network = self.tables.find(Network, network_id)
         if network is None or not subnets.needs_allocation(network):
             return []
-        cluster = next(iter(self.tables.all(Cluster)), None)
+        cluster = self.tables.cluster
         found = subnets.allocated(network, self._networks.all(), cluster, self.tables.all(Node))
         self._put_network(found)
         self._planned[network.id] = network.version

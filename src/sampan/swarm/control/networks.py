@@ -18,7 +18,7 @@ from sampan.swarm.control import network_details, views
 from sampan.swarm.control.lookup import find, moment, remove, write
 from sampan.swarm.control.refusals import FailedPrecondition, Refused, Taken
 from sampan.swarm.control.spec_check import check_name
-from sampan.swarm.model import Cluster, Network, Node, Service, Task, new_id
+from sampan.swarm.model import Network, Node, Service, Task, new_id
 from sampan.swarm.networkmap import is_encrypted
 from sampan.swarm.states import has_ended
 from sampan.swarm.store.interface import Create, Store
@@ -82,7 +82,7 @@ class SwarmNetworks:
                 "encrypted overlay networks need WireGuard in the nodes' kernels, and none has it"
             )
         tables = self._store.tables  # the allocator gives the addresses; what it can't is said now
-        cluster = next(iter(tables.all(Cluster)), None)
+        cluster = tables.cluster
         allocated(network, tables.all(Network), cluster, tables.all(Node))
         await write(self._store, Create(network))
         return network.id

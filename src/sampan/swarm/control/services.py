@@ -27,9 +27,9 @@ from sampan.swarm.control.spec_defaults import with_defaults
 from sampan.swarm.control.spec_form import formed
 from sampan.swarm.model import Service, UpdateStatus, new_id
 from sampan.swarm.orchestrator.balance import moves
-from sampan.swarm.orchestrator.rebalance import is_settled, move, targets
+from sampan.swarm.orchestrator.rebalance import find_unsettled, move, targets
 from sampan.swarm.store.interface import Create, OutOfDate, Store, Update
-from sampan.swarm.wishes import check_wishes, scaling_of, with_own_count
+from sampan.swarm.wishes import check_wishes, list_label_warnings, scaling_of, with_own_count
 from sampan.wire.filters import Filters
 from sampan.wire.services import ServiceMode, ServiceSpec
 from sampan.wire.swarm_views import Rebalanced, ServiceCreated, ServiceUpdated, ServiceView
@@ -86,7 +86,7 @@ class Services:
             job=new_job(spec, self.clock()) if _is_job(spec.Mode) else None,
         )
         await write(self.store, Create(service))
-        return ServiceCreated(ID=service.id)
+        return ServiceCreated(ID=service.id, Warnings=list_label_warnings(spec) or None)
 
     async def update(
         self,
@@ -124,16 +124,15 @@ class Services:
                 service = find(self.store.tables, Service, service.id)
                 await asyncio.sleep(0)
             else:
-                return ServiceUpdated(Warnings=_differing_count(wanted, changed.spec))
+                warnings = _differing_count(wanted, changed.spec)
+                warnings += list_label_warnings(changed.spec)
+                return ServiceUpdated(Warnings=warnings or None)
 
     async def rebalance(self, text: str) -> Rebalanced:
         """Tasks that crowd a node go elsewhere, as an update goes. Raises FailedPrecondition."""
         service = find(self.store.tables, Service, text)
-        if not is_settled(service, self.store.tables):
-            raise FailedPrecondition(
-                f"service {service.spec.Name} can't be rebalanced now: it isn't replicated, not "
-                "all of its tasks run, or an update goes on or was paused"
-            )
+        if why := find_unsettled(service, self.store.tables):
+            raise FailedPrecondition(f"service {service.spec.Name} can't be rebalanced: {why}")
         nodes = targets(self.store.tables)
         found = list(moves(service, self.store.tables, nodes))[: self.store.max_changes]
         if found:
@@ -192,10 +191,10 @@ class Services:
         )
 
 
-def _differing_count(wanted: ServiceSpec, kept: ServiceSpec) -> list[str] | None:
+def _differing_count(wanted: ServiceSpec, kept: ServiceSpec) -> list[str]:
     asked, has = wanted.Mode.Replicated, kept.Mode.Replicated
     if scaling_of(kept) is None or asked == has or has is None:
-        return None
+        return []
     return [f"service {kept.Name} scales by itself: its number of replicas stays {has.Replicas}"]
 
 

@@ -11,7 +11,7 @@ from typing import TypeVar
 import msgspec
 
 from sampan.swarm.messages import Assigned
-from sampan.swarm.model import Cluster, Config, Secret, Service, Task, TaskStatus
+from sampan.swarm.model import Config, Secret, Service, Task, TaskStatus
 from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.networkstate import NodeNetworks
 from sampan.swarm.states import TaskState, has_ended
@@ -103,16 +103,13 @@ class Assignments:
         return secrets, configs, credentials
 
     def _node_networks(self) -> NodeNetworks:
-        cluster = self._cluster()
+        cluster = self._tables.cluster
         port = cluster.data_path_port if cluster else NodeNetworks().data_path_port
         return self._states.everything(self._node_id, data_path_port=port)
 
     def _log_driver(self) -> DriverConfig | None:
-        cluster = self._cluster()
+        cluster = self._tables.cluster
         return cluster.spec.TaskDefaults.LogDriver if cluster else None
-
-    def _cluster(self) -> Cluster | None:
-        return next(iter(self._tables.all(Cluster)), None)
 
 
 def _shape(task: Task) -> Task:

@@ -26,9 +26,10 @@ from sampan.swarm.dispatcher.reporting import ReportWriter
 from sampan.swarm.dispatcher.sessions import NoSuchSession, Session
 from sampan.swarm.dispatcher.settling import OtherNodes, Settling
 from sampan.swarm.messages import Down, Goodbye, Hello, Managers, Myself, Report
-from sampan.swarm.model import Cluster, Node, NodeDescription, NodeStatus, Task, Volume
+from sampan.swarm.model import Node, NodeDescription, NodeStatus, Task, Volume
 from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.store.interface import Action, Commit, Event, ObjectMissing, Store
+from sampan.swarm.store.tables import Tables
 
 log = logging.getLogger(__name__)
 
@@ -37,16 +38,22 @@ EXPIRY_CHECK_NS = NANOS // 4
 CATCH_UP_S = 10.0  # a replica that is behind what the node has been told
 POLL_NS = NANOS // 50
 FAREWELL_S = 1.0
+SILENT_STORE_S = 5  # then nodes are sent to other managers
 
 
 class Dispatcher:
     """`others`: the other managers, for their nodes."""
 
     def __init__(
-        self, store: Store, clock: Clock, others: Callable[[], Sequence[OtherNodes]] = tuple
+        self,
+        store: Store,
+        clock: Clock,
+        others: Callable[[], Sequence[OtherNodes]] = tuple,
+        is_store_silent: Callable[[], bool] = lambda: False,
     ) -> None:
         self._store = store
         self._clock = clock
+        self._is_store_silent = is_store_silent
         self._registrar = Registrar(store, clock)
         self._reports = ReportWriter(store, clock)
         self._sessions: dict[str, Session] = {}  # by node id
@@ -68,12 +75,28 @@ class Dispatcher:
         async with tasks_beside() as group:
             group.create_task(self._reports.run())
             group.create_task(self._expire())
+            group.create_task(self._watch_store())
             await self._follow()
 
     async def close(self) -> None:
         """No more sessions; those that there are end with a goodbye."""
         self._closing = True
+        await self._dismiss()
+
+    async def _watch_store(self) -> None:
+        """Send nodes away while this manager's etcd is silent: they would get no new tasks here."""
+        silent_s = 0
+        while True:
+            await self._clock.sleep(NANOS)
+            silent_s = silent_s + 1 if self._is_store_silent() else 0
+            if silent_s >= SILENT_STORE_S and self._sessions:
+                log.warning(fields("dispatcher.store_silent", nodes=len(self._sessions)))
+                await self._dismiss()
+
+    async def _dismiss(self) -> None:
+        """End all sessions with a goodbye, without declaring their nodes down."""
         sessions = list(self._sessions.values())
+        self._sessions.clear()
         for session in sessions:
             session.send(Goodbye())
         with suppress(TimeoutError):
@@ -82,9 +105,8 @@ class Dispatcher:
                     await session.gone.wait()
         for session in sessions:
             session.end()
-        self._sessions.clear()
 
-    def claims(self) -> dict[str, int]:
+    async def claims(self) -> dict[str, int]:
         """The nodes that are in session here, with the marks of the sessions."""
         return {
             node_id: session.since_ns
@@ -115,7 +137,7 @@ class Dispatcher:
     async def beat(self, node_id: str, session_id: str) -> int:
         """Nanoseconds until the next one. Raises NoSuchSession."""
         session = self._get(node_id, session_id)
-        session.period_ns = self._period_ns()
+        session.period_ns = get_period_ns(self._store.tables)
         session.touch()
         return session.period_ns
 
@@ -147,7 +169,7 @@ class Dispatcher:
             identifier=secrets.token_hex(12),
             node_id=node_id,
             since_ns=since_ns,
-            period_ns=self._period_ns(),
+            period_ns=get_period_ns(self._store.tables),
             assignments=Assignments(node_id, self._store.tables, self._networks),
             clock=self._clock,
             barriers=hello.barriers,
@@ -170,10 +192,6 @@ class Dispatcher:
         if session is None or session.id != session_id:
             raise NoSuchSession
         return session
-
-    def _period_ns(self) -> int:
-        cluster = next(iter(self._store.tables.all(Cluster)), None)
-        return (cluster.spec.Dispatcher.HeartbeatPeriod if cluster else 0) or PERIOD_NS
 
     def _managers(self) -> Managers:
         nodes = self._store.tables.all(Node)
@@ -263,3 +281,9 @@ def _told_of(item: object) -> object:
     return msgspec.structs.replace(
         item, version=0, updated_ns=0, status=NodeStatus(), description=NodeDescription()
     )
+
+
+def get_period_ns(tables: Tables) -> int:
+    """Return the time between two heartbeats."""
+    cluster = tables.cluster
+    return (cluster.spec.Dispatcher.HeartbeatPeriod if cluster else 0) or PERIOD_NS

@@ -14,10 +14,10 @@ from typing import Protocol
 from sampan.errors import SampanError
 from sampan.lib.clock import NANOS, Clock
 from sampan.lib.log import fields
-from sampan.swarm.dispatcher.dispatcher import PERIOD_NS
+from sampan.swarm.dispatcher.dispatcher import get_period_ns
 from sampan.swarm.dispatcher.registration import Registrar
 from sampan.swarm.dispatcher.sessions import MISSED
-from sampan.swarm.model import Cluster, Node
+from sampan.swarm.model import Node
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Store
 
@@ -48,7 +48,7 @@ class Liveness:
 
     async def run(self) -> None:
         while True:
-            period_ns = self._period_ns()
+            period_ns = get_period_ns(self._store.tables)
             await self._look(period_ns)
             await self._clock.sleep(period_ns)
 
@@ -94,7 +94,3 @@ class Liveness:
             log.warning(fields("liveness.not_marked", node=node.id, why=error.message))
         else:
             log.warning(fields("liveness.no_session", node=node.id))
-
-    def _period_ns(self) -> int:
-        cluster = next(iter(self._store.tables.all(Cluster)), None)
-        return (cluster.spec.Dispatcher.HeartbeatPeriod if cluster else 0) or PERIOD_NS

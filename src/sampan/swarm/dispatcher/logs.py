@@ -12,12 +12,12 @@ import asyncio
 import logging
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Sequence
-from contextlib import aclosing
+from contextlib import ExitStack, aclosing
 from typing import Any, Protocol
 
 import msgspec
 
-from sampan.errors import Internal, NotFound, SampanError
+from sampan.errors import Internal, NotFound, SampanError, Unavailable
 from sampan.lib.log import fields
 from sampan.swarm.dispatcher.sessions import Session
 from sampan.swarm.log_order import merge_by_time
@@ -28,7 +28,7 @@ from sampan.swarm.store.interface import Commit, Store
 
 log = logging.getLogger(__name__)
 
-QUEUED = 8  # batches of a node that wait for their reader
+QUEUED = 1  # batches of a node that wait for their reader, at each of two stages
 LOOK_S = 1.0  # between looks whether a node is still in session
 
 
@@ -127,10 +127,10 @@ class TaskLogs:
         """
         reading = _Reading(self._brokers, options)
         try:
-            with self._store.watch() as commits:
+            with ExitStack() as stack:
                 reading.begin(tasks)
-                if options.follow:
-                    reading.add_later(commits, later)
+                if options.follow:  # commits that nobody takes would pile up
+                    reading.add_later(stack.enter_context(self._store.watch()), later)
                 async with aclosing(reading.lines()) as batches:
                     async for batch in batches:
                         yield batch
@@ -217,14 +217,21 @@ class _Reading:
         await queue.put(None)
 
     async def _from_any(self, node_id: str, tasks: Sequence[str], queue: _Queue) -> None:
+        """Forward a node's logs from the manager that has its session; skip dead managers."""
         for broker in self._brokers():
+            has_begun = False
             try:
                 async with aclosing(broker.read(node_id, tasks, self._options)) as batches:
                     async for batch in batches:
+                        has_begun = True
                         await queue.put(batch)
             except NotFound:
                 continue
-            return
+            except Unavailable:
+                if has_begun:
+                    raise
+            else:
+                return
         raise NodeNotHere(node_id)
 
 

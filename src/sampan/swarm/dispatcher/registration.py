@@ -4,18 +4,16 @@
 to another manager has another mark, and isn't declared down by the one it left.
 """
 
-from collections.abc import Callable
+from contextlib import suppress
 
 import msgspec
 
-from sampan.lib.clock import NANOS, Clock
+from sampan.lib.clock import Clock
 from sampan.swarm.messages import Hello
 from sampan.swarm.model import Node, NodeStatus
 from sampan.swarm.states import NodeState
-from sampan.swarm.store.interface import ObjectMissing, OutOfDate, Store, Update
+from sampan.swarm.store.interface import ObjectMissing, Store, update_node
 
-TRIES = 20
-LOST_NS = NANOS // 50
 HEARTBEAT_FAILURE = "heartbeat failure"  # swarmkit's word, shown by `node inspect`
 
 
@@ -40,16 +38,16 @@ class Registrar:
                 exchange_addr=hello.exchange_addr,
             )
 
-        await self._change(node_id, change)
+        await update_node(self._store, node_id, change)
         return since_ns
 
     async def lost(self, node_id: str, since_ns: int) -> None:
         """No sign of life, if it is still in the session marked so. A removed node is fine."""
 
-        def change(node: Node) -> Node | None:
+        def change(node: Node) -> Node:
             status = node.status
             if status.since_ns != since_ns or status.state == NodeState.DOWN:
-                return None
+                return node
             down = NodeStatus(
                 state=NodeState.DOWN,
                 message=HEARTBEAT_FAILURE,
@@ -58,23 +56,5 @@ class Registrar:
             )
             return msgspec.structs.replace(node, status=down)
 
-        try:
-            await self._change(node_id, change)
-        except ObjectMissing:
-            return
-
-    async def _change(self, node_id: str, change: Callable[[Node], Node | None]) -> None:
-        for number in range(TRIES):
-            node = self._store.tables.find(Node, node_id)
-            if node is None:
-                raise ObjectMissing("node", node_id)
-            changed = change(node)
-            if changed is None:
-                return
-            try:
-                await self._store.apply(Update(changed))
-            except OutOfDate:
-                await self._clock.sleep(LOST_NS * (number + 1))
-            else:
-                return
-        raise OutOfDate
+        with suppress(ObjectMissing):
+            await update_node(self._store, node_id, change)

@@ -69,11 +69,9 @@ class ReportWriter:
                 _settle(calls, None)
 
     async def _write_all(self, calls: Iterable[_Call]) -> None:
-        newest: dict[str, tuple[str, Report]] = {}
-        for call in calls:
-            for report in call.reports:
-                newest[report.task_id] = (call.node_id, report)
-        wanted = list(newest.values())
+        # by node as well: a report about another node's task must not displace the true one
+        newest = {(call.node_id, one.task_id): one for call in calls for one in call.reports}
+        wanted = [(node_id, report) for (node_id, _), report in newest.items()]
         size = min(BATCH, self._store.max_changes)
         for start in range(0, len(wanted), size):
             await self._write_batch(wanted[start : start + size])

@@ -1,6 +1,11 @@
 """What nodes say to managers about membership, as JSON (peer routes /ca and /cluster)."""
 
+from types import NoneType
+
 import msgspec
+
+from sampan.swarm.peer.methods import PeerMethod
+from sampan.swarm.peer.server import ANYONE, MANAGERS
 
 
 class Document(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -70,3 +75,13 @@ class Promotion(Document, frozen=True, kw_only=True):
 
 class Nothing(Document, frozen=True, kw_only=True):
     """An answer that says no more than that it was done."""
+
+
+ROOT = PeerMethod("/ca/root", NoneType, bytes, ANYONE, timeout_s=5, verb="GET")
+CERTIFICATE = PeerMethod("/ca/certificate", CertificateRequest, Issued, ANYONE)
+PING = PeerMethod("/cluster/ping", NoneType, Nothing, ANYONE, timeout_s=1.5, verb="GET")
+MEMBERSHIP = PeerMethod("/cluster/membership", NoneType, Membership, timeout_s=5, verb="GET")
+DEPARTURE = PeerMethod("/cluster/departure", NoneType, Nothing, timeout_s=3)
+# These two come from a node that has a manager's certificate and no part in the store yet.
+JOIN = PeerMethod("/cluster/managers", ManagerJoin, ManagerJoined, MANAGERS, timeout_s=40)
+PROMOTION = PeerMethod("/cluster/managers/promotion", Promotion, Nothing, MANAGERS, timeout_s=40)

@@ -7,13 +7,12 @@ import asyncio
 from collections.abc import Mapping
 
 from sampan.errors import SampanError
-from sampan.swarm.membership.documents import Nothing
+from sampan.swarm.membership.documents import PING
 from sampan.swarm.model import Node
 from sampan.swarm.peer.client import PeerClient
 from sampan.swarm.store.interface import Store
 
 PERIOD_S = 1.5
-LIMIT_S = 1.5
 
 
 class Reachability:
@@ -42,9 +41,7 @@ class Reachability:
 
     async def _answers(self, address: str) -> bool:
         try:
-            await self._client.call(
-                address, "GET", "/cluster/ping", kind=Nothing, timeout_s=LIMIT_S
-            )
+            await self._client.call(address, PING, None)
         except SampanError:  # whatever it says, it isn't a manager that works
             return False
         return True

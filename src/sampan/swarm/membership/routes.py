@@ -1,18 +1,6 @@
-"""The peer routes about membership, as every manager serves them.
-
-    GET  /ca/root                      anyone    the roots; the caller checks them against its token
-    POST /ca/certificate               anyone    with a token, or (renewal) a member's certificate
-    GET  /cluster/ping                 anyone    whether this manager can be reached
-    GET  /cluster/membership           members   what the caller should be and know
-    POST /cluster/departure            members   the caller leaves: it's down from now on
-    POST /cluster/managers             managers  take part in the store: become a learner
-    POST /cluster/managers/promotion   managers  ... and get a vote
-
-The last two are called by a node that has a manager's certificate and no part in the store yet.
-"""
+"""The routes about membership that every manager serves; documents.py declares them."""
 
 import asyncio
-from collections.abc import Callable
 
 from aiohttp.web import Response, StreamResponse
 from msgspec.structs import replace
@@ -20,22 +8,27 @@ from msgspec.structs import replace
 from sampan.errors import InvalidArgument
 from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent
 from sampan.swarm.etcd.members import Member, Members
+from sampan.swarm.membership import documents
 from sampan.swarm.membership.authority import Authority, cluster_of
 from sampan.swarm.membership.documents import (
     CertificateRequest,
+    Issued,
     ManagerJoin,
     ManagerJoined,
+    Membership,
     Nothing,
     Promotion,
 )
 from sampan.swarm.model import Manager, Node
-from sampan.swarm.peer.server import ANYONE, MANAGERS, MEMBERS, PeerCall, PeerRoute
+from sampan.swarm.peer.server import ANYONE, PeerCall, PeerRoute
 from sampan.swarm.states import NodeState
-from sampan.swarm.store.interface import NoQuorum, ObjectMissing, OutOfDate, Store, Update
+from sampan.swarm.store.interface import (
+    NoQuorum,
+    Store,
+    update_node,
+)
 
-DEPARTURE = "/cluster/departure"
 LEFT = "the node has left the swarm"
-ATTEMPTS = 10
 TURN_S = 20.0  # how long a new manager waits for another one that is just learning
 
 
@@ -68,33 +61,31 @@ class MembershipRoutes:
 
     def routes(self) -> list[PeerRoute]:
         return [
-            PeerRoute("GET", "/ca/root", ANYONE, self._root),
-            PeerRoute("POST", "/ca/certificate", ANYONE, self._certificate),
-            PeerRoute("GET", "/cluster/ping", ANYONE, self._ping),
-            PeerRoute("GET", "/cluster/membership", MEMBERS, self._membership),
-            PeerRoute("POST", DEPARTURE, MEMBERS, self._depart),
-            PeerRoute("POST", "/cluster/managers", MANAGERS, self._join),
-            PeerRoute("POST", "/cluster/managers/promotion", MANAGERS, self._promote),
+            PeerRoute("GET", documents.ROOT.path, ANYONE, self._send_root),
+            documents.CERTIFICATE.route_call(self._issue),
+            documents.PING.route_call(self._answer_ping),
+            documents.MEMBERSHIP.route_call(self._describe_membership),
+            documents.DEPARTURE.route(self._depart),
+            documents.JOIN.route(self._join),
+            documents.PROMOTION.route(self._promote),
         ]
 
-    async def _root(self, call: PeerCall) -> StreamResponse:
+    async def _send_root(self, call: PeerCall) -> StreamResponse:
         """Bytes, not JSON: the token has their digest. The present root only."""
         return Response(body=cluster_of(self._store).ca_certificate.encode())
 
-    async def _certificate(self, call: PeerCall) -> StreamResponse:
-        request = await call.body(CertificateRequest)
+    async def _issue(self, call: PeerCall, request: CertificateRequest) -> Issued:
         address = request.address or call.remote_address
-        issued = await self._authority.issue(replace(request, address=address), call.identity)
-        return call.answer(issued)
+        return await self._authority.issue(replace(request, address=address), call.identity)
 
-    async def _ping(self, call: PeerCall) -> StreamResponse:
-        return call.answer(Nothing())
+    async def _answer_ping(self, call: PeerCall, _: None) -> Nothing:
+        return Nothing()
 
-    async def _membership(self, call: PeerCall) -> StreamResponse:
+    async def _describe_membership(self, call: PeerCall, _: None) -> Membership:
         assert call.certificate is not None
-        return call.answer(await self._authority.membership(call.node_id, call.certificate))
+        return await self._authority.membership(call.node_id, call.certificate)
 
-    async def _depart(self, call: PeerCall) -> StreamResponse:
+    async def _depart(self, node_id: str, _: None) -> Nothing:
         """The mark that is younger than its session's ends that (see dispatcher/sessions.py)."""
 
         def left(node: Node) -> Node:
@@ -102,53 +93,33 @@ class MembershipRoutes:
             status = replace(node.status, state=NodeState.DOWN, message=LEFT, since_ns=since_ns)
             return replace(node, status=status)
 
-        await self._change(call.node_id, left)
-        return call.answer(Nothing())
+        await update_node(self._store, node_id, left)
+        return Nothing()
 
-    async def _join(self, call: PeerCall) -> StreamResponse:
-        wanted = await call.body(ManagerJoin)
+    async def _join(self, node_id: str, wanted: ManagerJoin) -> ManagerJoined:
         if (self._members is None) != (not wanted.peer_url):
             raise OtherStore(external=self._members is None)
-        member_id: str = call.node_id
+        member_id = node_id
         initial: dict[str, str] = {}
         if self._members is not None:
             member_id, initial = await _admitted(self._members, wanted)
         manager = Manager(addr=wanted.addr, member_id=member_id, peer_url=wanted.peer_url)
-        await self._change(call.node_id, lambda node: replace(node, manager=manager))
-        return call.answer(
-            ManagerJoined(
-                member_id=member_id,
-                initial=initial,
-                data_keys=self._data_keys,
-                unlock_key=cluster_of(self._store).unlock_key,
-            )
+        await update_node(self._store, node_id, lambda node: replace(node, manager=manager))
+        return ManagerJoined(
+            member_id=member_id,
+            initial=initial,
+            data_keys=self._data_keys,
+            unlock_key=cluster_of(self._store).unlock_key,
         )
 
-    async def _promote(self, call: PeerCall) -> StreamResponse:
-        wanted = await call.body(Promotion)
+    async def _promote(self, node_id: str, wanted: Promotion) -> Nothing:
         if self._members is None:
             raise OtherStore(external=True)
         try:
             await self._members.promote(wanted.member_id)
         except EtcdSilent as error:
             raise NoQuorum from error
-        return call.answer(Nothing())
-
-    async def _change(self, node_id: str, change: Callable[[Node], Node]) -> None:
-        """Raises ObjectMissing, OutOfDate, NoQuorum."""
-        for _ in range(ATTEMPTS):
-            node = self._store.tables.find(Node, node_id)
-            if node is None:
-                raise ObjectMissing(Node.KIND, node_id)
-            changed = change(node)
-            if changed == node:
-                return
-            try:
-                await self._store.apply(Update(changed))
-            except OutOfDate:
-                continue
-            return
-        raise OutOfDate
+        return Nothing()
 
 
 async def _admitted(members: Members, wanted: ManagerJoin) -> tuple[str, dict[str, str]]:

@@ -10,19 +10,13 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import Protocol
 
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.etcd.external import ExternalEtcd
-from sampan.swarm.peer.client import Managers, PeerClient
+from sampan.swarm.leader import Component
+from sampan.swarm.peer.client import ManagerCaller, PeerClient
 from sampan.swarm.peer.server import PeerRoute
 from sampan.swarm.store.interface import Store
-
-
-class Component(Protocol):
-    async def run(self) -> None:
-        """Until cancelled. One that raises is logged and started again."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +24,7 @@ class ManagerContext:
     node_id: str
     store: Store
     client: PeerClient
-    managers: Managers
+    is_store_silent: Callable[[], bool]  # its etcd doesn't answer at all
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,11 +37,10 @@ class ManagerSide:
 
 @dataclass(frozen=True, slots=True)
 class AgentContext:
-    """`managers` is kept current. `folder` is the agent's own."""
+    """The managers of `caller` are kept current. `folder` is the agent's own."""
 
     node_id: str
-    client: PeerClient
-    managers: Managers
+    caller: ManagerCaller
     folder: Path
     address: str
     data_path_addr: str

@@ -5,6 +5,9 @@ found   after `init`: the cluster, this node, the network of the routing mesh; d
 claim   after `init --force-new-cluster`: this node is the only manager, all others are workers
 """
 
+from contextlib import suppress
+from functools import partial
+
 from msgspec.structs import replace
 
 from sampan.swarm.allocator.subnets import ingress_network
@@ -13,9 +16,12 @@ from sampan.swarm.membership.authority import issuer_facts
 from sampan.swarm.membership.defaults import new_node
 from sampan.swarm.model import Cluster, Manager, Node
 from sampan.swarm.node.identity import NodeIdentity
-from sampan.swarm.store.interface import Create, OutOfDate, Store, Update
-
-ATTEMPTS = 5
+from sampan.swarm.store.interface import (
+    Create,
+    ObjectMissing,
+    Store,
+    update_node,
+)
 
 
 async def found(
@@ -43,19 +49,14 @@ async def claim(store: Store, identity: NodeIdentity, members: Members, peer_url
         await members.relocate(status.member, peer_url)
     manager = Manager(addr=own.advertise, member_id=status.member, peer_url=peer_url)
     for node in store.tables.all(Node):
-        await _set_role(store, node.id, manager if node.id == own.node_id else None)
+        with suppress(ObjectMissing):
+            change = partial(_set_role, manager if node.id == own.node_id else None)
+            await update_node(store, node.id, change)
 
 
-async def _set_role(store: Store, node_id: str, manager: Manager | None) -> None:
-    """A manager, or (None) a worker."""
+def _set_role(manager: Manager | None, node: Node) -> Node:
+    """Return the node as that manager, or as a worker if `manager` is None."""
+    if manager is None and node.role != "manager" and node.manager is None:
+        return node
     role = "worker" if manager is None else "manager"
-    for _ in range(ATTEMPTS):
-        node = store.tables.find(Node, node_id)
-        if node is None or (manager is None and node.role != "manager" and node.manager is None):
-            return
-        spec = replace(node.spec, Role=role)
-        try:
-            await store.apply(Update(replace(node, role=role, manager=manager, spec=spec)))
-        except OutOfDate:
-            continue
-        return
+    return replace(node, role=role, manager=manager, spec=replace(node.spec, Role=role))

@@ -1,13 +1,23 @@
 """A node's last steps in a swarm, each of which may fail: it leaves all the same."""
 
+import asyncio
+import logging
+from contextlib import aclosing
+
 from msgspec.structs import replace
 
+from sampan.errors import SampanError
+from sampan.lib.log import fields
 from sampan.swarm.etcd.members import LastManager
-from sampan.swarm.membership.leaving import say_farewell
+from sampan.swarm.membership.documents import DEPARTURE
 from sampan.swarm.model import Node
 from sampan.swarm.node.identity import NodeIdentity
 from sampan.swarm.node.manager import ManagerRole
+from sampan.swarm.peer.client import ManagerCaller, Managers, PeerClient
+from sampan.swarm.peer.credentials import Credentials
 from sampan.swarm.store.interface import Store, Update
+
+log = logging.getLogger(__name__)
 
 
 async def resign(manager: ManagerRole, store: Store, node_id: str) -> None:
@@ -29,9 +39,18 @@ async def resign(manager: ManagerRole, store: Store, node_id: str) -> None:
     await manager.leave(member_id)
 
 
-async def farewell(identity: NodeIdentity) -> None:
-    """After the agent has ended. Who hasn't joined yet, or is locked, has nothing to say."""
-    if identity.keyring is not None:
-        managers = identity.state.managers.items()
-        others = [address for name, address in managers if name != identity.state.node_id]
-        await say_farewell(identity.files.tls, others)
+async def announce_departure(identity: NodeIdentity) -> None:
+    """Tell one manager that this node has left, so that its tasks get successors at once.
+
+    Call it after the agent has ended, which would register anew. Failures are only logged.
+    """
+    managers = identity.state.managers.items()
+    others = [address for name, address in managers if name != identity.state.node_id]
+    if identity.keyring is None or not others:  # it hasn't joined yet, or is locked
+        return
+    try:
+        client = PeerClient(Credentials(identity.files.tls).client)
+        async with aclosing(client), asyncio.timeout(DEPARTURE.timeout_s):
+            await ManagerCaller(client, Managers(others)).ask(DEPARTURE, None)
+    except (SampanError, OSError) as error:  # TimeoutError and ssl.SSLError are OSErrors
+        log.info(fields("departure not announced", reason=error))

@@ -15,9 +15,9 @@ import asyncio
 import logging
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 from socket import socket
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -33,32 +33,37 @@ from sampan.swarm.etcd.members import Members, Roster
 from sampan.swarm.etcd.process import EtcdProcess, programs
 from sampan.swarm.etcd.silence import SilentPeers
 from sampan.swarm.etcd.upkeep import Upkeep
-from sampan.swarm.leader import Crew, Leadership
+from sampan.swarm.leader import Component, Crew, Leadership, Routine
 from sampan.swarm.membership.addresses import split
 from sampan.swarm.membership.authority import Authority
-from sampan.swarm.membership.documents import ManagerJoin, ManagerJoined, Nothing, Promotion
+from sampan.swarm.membership.documents import (
+    JOIN,
+    PROMOTION,
+    ManagerJoin,
+    ManagerJoined,
+    Promotion,
+)
 from sampan.swarm.membership.reachability import Reachability
 from sampan.swarm.membership.roles import Roles
 from sampan.swarm.membership.rotation import Rotation
 from sampan.swarm.membership.routes import MembershipRoutes
 from sampan.swarm.membership.signing import ExternalSigner
 from sampan.swarm.model import Node
-from sampan.swarm.node.duties import Component, Duties, ManagerContext
+from sampan.swarm.node.duties import Duties, ManagerContext
 from sampan.swarm.node.founding import claim, found
 from sampan.swarm.node.identity import Locking, NodeIdentity, member_settings
 from sampan.swarm.node.outside import Outside
-from sampan.swarm.peer.client import Managers, PeerClient
+from sampan.swarm.peer.client import ManagerCaller
 from sampan.swarm.peer.credentials import Credentials
+from sampan.swarm.peer.methods import PeerMethod, Question, Reply
 from sampan.swarm.peer.server import PeerServer
 from sampan.swarm.store.etcd import EtcdStore
 from sampan.swarm.store.sealing import Sealer
 
 log = logging.getLogger(__name__)
 
-Result = TypeVar("Result")
 
 AGAIN_S = 0.3
-JOINING_S = 40.0
 
 
 class StoreMissing(DataLoss):
@@ -76,8 +81,7 @@ class ManagerRole:
         *,
         identity: NodeIdentity,
         credentials: Credentials,
-        client: PeerClient,
-        managers: Managers,
+        caller: ManagerCaller,
         duties: Duties,
         workers: Workers,
     ) -> None:
@@ -86,8 +90,7 @@ class ManagerRole:
         self.process = EtcdProcess(member_settings(identity))
         self._identity = identity
         self._credentials = credentials
-        self._client = client
-        self._managers = managers
+        self._caller = caller
         self._duties = duties
         self._workers = workers
         self._outside = Outside.of(duties.external, identity.state)
@@ -156,6 +159,9 @@ class ManagerRole:
         self.ready.clear()
         self.store = None
 
+    def _is_store_silent(self) -> bool:
+        return self._leadership is not None and self._leadership.status is None
+
     async def _start_member(self, stack: AsyncExitStack, *, force_new_cluster: bool) -> None:
         settings = self.process.settings
         if self._outside is not None:
@@ -185,8 +191,7 @@ class ManagerRole:
         initial = {**answer.initial, settings.name: settings.peer_url}
         self.process.settings = dataclasses.replace(settings, initial=initial)
         await self._run_etcd(stack)
-        promotion = Promotion(member_id=answer.member_id)
-        await self._persist("/cluster/managers/promotion", promotion, Nothing)
+        await self._persist(PROMOTION, Promotion(member_id=answer.member_id))
         await self._identity.save(replace(self._identity.state, store_joined=True))
 
     async def _start_outside(self, stack: AsyncExitStack, outside: Outside) -> None:
@@ -200,7 +205,9 @@ class ManagerRole:
 
     async def _run_etcd(self, stack: AsyncExitStack, *, force_new_cluster: bool = False) -> None:
         crew = Crew()
-        crew.start([_Etcd(self.process, force_new_cluster=force_new_cluster)])
+        crew.start(
+            [Routine("etcd", partial(self.process.run, force_new_cluster=force_new_cluster))]
+        )
         stack.push_async_callback(crew.stop)
 
     async def _admitted(self, peer_url: str) -> ManagerJoined:
@@ -210,7 +217,7 @@ class ManagerRole:
             peer_url=peer_url,
             fresh=not self.process.settings.has_been_member,
         )
-        answer = await self._persist("/cluster/managers", wanted, ManagerJoined)
+        answer = await self._persist(JOIN, wanted)
         keyring = self._identity.keyring
         assert keyring is not None
         await self._identity.keep(
@@ -218,17 +225,15 @@ class ManagerRole:
         )
         return answer
 
-    async def _persist(self, path: str, body: object, kind: type[Result]) -> Result:
+    async def _persist(self, method: PeerMethod[Question, Reply], question: Question) -> Reply:
         """Ask managers until one does it. Raises InvalidArgument."""
         while True:
             try:
-                return await self._client.call_any(
-                    self._managers, "POST", path, body, kind=kind, timeout_s=JOINING_S
-                )
+                return await self._caller.ask(method, question)
             except InvalidArgument:
                 raise  # the other managers' store is of another sort: it shall be shown
             except SampanError as error:
-                log.warning(fields("joining the store", path=path, reason=error.message))
+                log.warning(fields("joining the store", path=method.path, reason=error.message))
                 await asyncio.sleep(AGAIN_S)
 
     async def _open_store(self, stack: AsyncExitStack) -> EtcdStore:
@@ -254,14 +259,14 @@ class ManagerRole:
         identity = self._identity
         assert identity.keyring is not None
         node_id = identity.state.node_id
-        context = ManagerContext(node_id, store, self._client, self._managers)
+        context = ManagerContext(node_id, store, self._caller.client, self._is_store_silent)
         side = self._duties.manager(context)
         authority = Authority(store, ExternalSigner(lambda: self._credentials.files))
         members = None if self._outside else self._members
         membership = MembershipRoutes(store, authority, members, identity.keyring.data_keys)
         server = PeerServer(self._credentials.server(), authority.admit)
         server.add([*membership.routes(), *side.routes, *self._duties.exchange])
-        reachability = Reachability(store, self._client, node_id)
+        reachability = Reachability(store, self._caller.client, node_id)
         roles = Roles(store, self._roster, reachability, node_id)
 
         def leading() -> list[Component]:
@@ -279,12 +284,3 @@ class ManagerRole:
             crew.start([silence, backups])
         stack.push_async_callback(server.close)
         await server.listen(listener)
-
-
-class _Etcd:
-    def __init__(self, process: EtcdProcess, *, force_new_cluster: bool) -> None:
-        self._process = process
-        self._force_new_cluster = force_new_cluster
-
-    async def run(self) -> None:
-        await self._process.run(force_new_cluster=self._force_new_cluster)

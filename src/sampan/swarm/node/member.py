@@ -23,15 +23,19 @@ from sampan.errors import SampanError, Unauthenticated, Unavailable
 from sampan.lib.log import fields
 from sampan.lib.workers import Workers
 from sampan.swarm import ca
-from sampan.swarm.leader import Crew
-from sampan.swarm.membership import joining
+from sampan.swarm.leader import Crew, Routine
 from sampan.swarm.membership.addresses import joined, split
-from sampan.swarm.membership.documents import Membership
+from sampan.swarm.membership.documents import (
+    CERTIFICATE,
+    MEMBERSHIP,
+    CertificateRequest,
+    Membership,
+)
 from sampan.swarm.node.duties import AgentContext, Duties
 from sampan.swarm.node.exchange import Exchange
 from sampan.swarm.node.identity import NodeIdentity, store_addresses
 from sampan.swarm.node.manager import ManagerRole
-from sampan.swarm.peer.client import Managers, PeerClient
+from sampan.swarm.peer.client import ManagerCaller, Managers, PeerClient
 from sampan.swarm.peer.credentials import Credentials
 from sampan.swarm.peer.server import bound
 
@@ -56,8 +60,8 @@ class MemberRole:
         self._workers = workers
         self._credentials = Credentials(identity.files.tls)
         self._client = PeerClient(self._credentials.client)
-        self._managers = Managers(self._known())
-        self._asked = Managers(self._to_ask())
+        self._caller = ManagerCaller(self._client, Managers(self._known()))
+        self._asked = ManagerCaller(self._client, Managers(self._to_ask()))
         self._agent, self._managing, self._exchange = Crew(), Crew(), Crew()
         self._renew_at = self._renewal()
 
@@ -76,7 +80,7 @@ class MemberRole:
         """Until cancelled."""
         try:
             if self.role == "manager":
-                self._managing.start([_Managing(self)])
+                self._managing.start([Routine("manager", self._manage)])
             else:
                 await self._workers.run(self._identity.files.forget_store)
                 self._open_exchange()
@@ -88,7 +92,7 @@ class MemberRole:
             await self._agent.stop()
             await self._exchange.stop()
             await self._managing.stop()
-            await self._client.close()
+            await self._client.aclose()
 
     def _open_exchange(self) -> None:
         self._exchange.start([Exchange(self._identity, self._credentials, self._duties.exchange)])
@@ -97,30 +101,31 @@ class MemberRole:
         state = self._identity.state
         return AgentContext(
             node_id=state.node_id,
-            client=self._client,
-            managers=self._managers,
+            caller=self._caller,
             folder=self._identity.files.worker,
             address=split(state.advertise)[0],
             data_path_addr=state.data_path,
             exchange_addr=store_addresses(state)[1],
         )
 
-    def new_manager(self) -> ManagerRole:
-        self.manager = ManagerRole(
+    async def _manage(self) -> None:
+        """Run the manager part; after a failure it is started anew, without listener and force."""
+        self.manager = manager = ManagerRole(
             identity=self._identity,
             credentials=self._credentials,
-            client=self._client,
-            managers=self._managers,
+            caller=self._caller,
             duties=self._duties,
             workers=self._workers,
         )
-        return self.manager
-
-    def take_listener(self) -> socket:
-        """Raises OSError."""
         state = self._identity.state
+        forced, self.force_new_cluster = self.force_new_cluster, False
         listener, self.listener = self.listener, None
-        return listener or bound(state.listen_host, state.listen_port)
+        try:
+            listener = listener or bound(state.listen_host, state.listen_port)
+            await manager.run(listener, force_new_cluster=forced)
+        except (SampanError, OSError) as error:
+            self.error = error.message if isinstance(error, SampanError) else str(error)
+            raise
 
     def _known(self) -> list[str]:
         return list(self._identity.state.managers.values())
@@ -134,9 +139,7 @@ class MemberRole:
 
     async def _keep_up(self) -> None:
         try:
-            membership = await self._client.call_any(
-                self._asked, "GET", "/cluster/membership", kind=Membership, timeout_s=5
-            )
+            membership = await self._asked.ask(MEMBERSHIP, None)
             await self._follow(membership)
             self.error = ""
         except Unauthenticated as error:
@@ -150,8 +153,8 @@ class MemberRole:
         identity = self._identity
         if membership.managers and membership.managers != identity.state.managers:
             await identity.save(replace(identity.state, managers=membership.managers))
-            self._managers.replace(self._known())
-            self._asked.replace(self._to_ask())
+            self._caller.managers.replace(self._known())
+            self._asked.managers.replace(self._to_ask())
         keyring = identity.keyring
         assert keyring is not None
         if membership.roots != keyring.roots:
@@ -175,8 +178,8 @@ class MemberRole:
         keyring, state = self._identity.keyring, self._identity.state
         assert keyring is not None
         key = ca.new_key().decode()
-        address = split(state.advertise)[0]
-        issued = await joining.renew(self._client, self._asked, key, address)
+        csr, address = ca.request(key.encode()).decode(), split(state.advertise)[0]
+        issued = await self._asked.ask(CERTIFICATE, CertificateRequest(csr=csr, address=address))
         await self._identity.keep(
             replace(keyring, certificate=issued.certificate, key=key, roots=issued.roots)
         )
@@ -188,7 +191,7 @@ class MemberRole:
         identity = self._identity
         if self.role == "manager":
             await self._exchange.stop()  # the store takes its port
-            self._managing.start([_Managing(self)])
+            self._managing.start([Routine("manager", self._manage)])
             return
         await self._managing.stop()
         self.manager = None
@@ -210,22 +213,6 @@ class MemberRole:
         keyring = self._identity.keyring
         assert keyring is not None
         return ca.renew_at(keyring.certificate.encode(), CHANCE)
-
-
-class _Managing:
-    """The manager part, begun anew when it fails."""
-
-    def __init__(self, member: MemberRole) -> None:
-        self._member = member
-
-    async def run(self) -> None:
-        manager = self._member.new_manager()
-        forced, self._member.force_new_cluster = self._member.force_new_cluster, False
-        try:
-            await manager.run(self._member.take_listener(), force_new_cluster=forced)
-        except (SampanError, OSError) as error:
-            self._member.error = error.message if isinstance(error, SampanError) else str(error)
-            raise
 
 
 def _issuer(roots: str, certificate: str) -> str:

@@ -36,7 +36,7 @@ from sampan.swarm.node import records
 from sampan.swarm.node.duties import Duties
 from sampan.swarm.node.identity import NodeIdentity
 from sampan.swarm.node.joining import Joining, get_certificate
-from sampan.swarm.node.leaving import farewell, resign
+from sampan.swarm.node.leaving import announce_departure, resign
 from sampan.swarm.node.member import MemberRole
 from sampan.swarm.node.outside import check_init
 from sampan.swarm.node.refusals import (
@@ -177,7 +177,7 @@ class SwarmNode:
                 with suppress(SampanError):
                     await resign(manager, manager.store, self.node_id)
             await self._crew.stop()
-            await farewell(self._identity)
+            await announce_departure(self._identity)
             await self._forget()
             await self._duties.leave()
             log.info("left the swarm")

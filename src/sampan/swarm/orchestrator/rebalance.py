@@ -39,7 +39,7 @@ class Rebalancer(Reconciler[str]):
     def plan(self, key: str) -> Iterable[Group]:
         service = self.tables.find(Service, key)
         pace_ns = rebalance_ns(service.spec) if service else 0
-        if service is None or not pace_ns or not is_settled(service, self.tables):
+        if service is None or not pace_ns or find_unsettled(service, self.tables):
             if pace_ns:
                 self.ask_each(key, pace_ns)
             return []
@@ -73,12 +73,17 @@ def targets(tables: Tables) -> list[Node]:
     ]
 
 
-def is_settled(service: Service, tables: Tables) -> bool:
-    """All its tasks run, and no update goes on or has been stopped."""
-    state = service.update_status.state if service.update_status else ""
-    if mode_of(service.spec) != Mode.REPLICATED or state in GOING_ON | STOPPED:
-        return False
+def find_unsettled(service: Service, tables: Tables) -> str:
+    """Return why the service's tasks can't be moved now, or "" if they can."""
+    if (mode := mode_of(service.spec)) != Mode.REPLICATED:
+        return f"its mode is {mode}, not replicated"
+    if service.update_state in GOING_ON | STOPPED:
+        what = "rollback" if service.update_state.startswith("rollback") else "update"
+        return f"its {what} is {'paused' if service.update_state in STOPPED else 'in progress'}"
     wanted = [task for task in tables.tasks_of(service.id) if is_wanted(task)]
-    return len(wanted) == replicas_of(service.spec) and all(
-        task.status.state == TaskState.RUNNING and not task.moves for task in wanted
-    )
+    if any(task.moves for task in wanted):
+        return "some of its tasks are moving already"
+    running = sum(task.status.state == TaskState.RUNNING for task in wanted)
+    if not running == len(wanted) == replicas_of(service.spec):
+        return f"{running} of its {max(len(wanted), replicas_of(service.spec))} tasks run"
+    return ""

@@ -1,7 +1,7 @@
 """Calls to managers: from agents, from joining nodes, between managers.
 
     client = PeerClient(credentials.client)
-    status = await client.call("10.0.0.1:2377", "POST", "/dispatcher/heartbeat", beat, kind=Answer)
+    period_ns = await client.call("10.0.0.1:2377", BEAT, beat)
     async with client.stream(address, "/dispatcher/session", hello) as lines:
         async for line in lines:            # bytes of one JSON value
             ...
@@ -14,20 +14,21 @@ import asyncio
 import random
 import ssl
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from contextlib import asynccontextmanager
-from typing import Any, TypeVar, cast
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import cast
 
 import aiohttp
 import msgspec
 
 from sampan.errors import Unavailable
+from sampan.lib.dataclass import dataclass
 from sampan.lib.webfailures import reason_of
 from sampan.swarm.peer import faults
 from sampan.swarm.peer.credentials import MANAGER_NAME
-
-Result = TypeVar("Result")
+from sampan.swarm.peer.methods import PeerMethod, Question, Reply
 
 CONNECT_S = 1.5  # two attempts of TCP: after a partition, the next is tried soon
+STREAM_START_S = 20.0  # for a stream's first answer: a paused manager keeps its connections open
 
 
 class Unreachable(Unavailable):
@@ -79,139 +80,97 @@ class PeerClient:
     async def call(
         self,
         address: str,
-        method: str,
-        path: str,
-        body: Any = None,  # any msgspec value
+        method: PeerMethod[Question, Reply],
+        question: Question,
         *,
-        kind: type[Result],
-        timeout_s: float = 10,
-    ) -> Result:
-        """Raises Unreachable, or what the manager says."""
+        timeout_s: float | None = None,
+    ) -> Reply:
+        """Call one manager. Raises Unreachable, or the error that the manager reports."""
         try:
             async with (
-                asyncio.timeout(timeout_s),
-                self._request(address, method, path, body) as response,
+                asyncio.timeout(timeout_s or method.timeout_s),
+                self.request(address, method.verb, method.path, question) as response,
             ):
                 answer = await response.read()
-                status = response.status
-        except (TimeoutError, aiohttp.ClientError, OSError) as error:
+        except TimeoutError as error:
             raise Unreachable(address, reason_of(error)) from error
-        if status != 200:
+        if response.status != 200:
             raise faults.decode(answer)
-        if kind is bytes:
-            return cast("Result", answer)
+        if method.reply is bytes:
+            return cast("Reply", answer)
         try:
-            return msgspec.json.decode(answer, type=kind)
+            return msgspec.json.decode(answer, type=method.reply)
         except msgspec.DecodeError as error:
             raise Unreachable(address, f"it answers something else: {error}") from error
 
-    async def call_any(
-        self,
-        managers: Managers,
-        method: str,
-        path: str,
-        body: Any = None,  # any msgspec value
-        *,
-        kind: type[Result],
-        timeout_s: float = 10,
-    ) -> Result:
-        """The first manager that can be reached. Raises NoManager, or what that manager says."""
-        failure: Unreachable | None = None
-        for address in managers.in_order():
-            try:
-                found = await self.call(address, method, path, body, kind=kind, timeout_s=timeout_s)
-            except Unreachable as error:
-                managers.failed(address)
-                failure = error
-            else:
-                managers.answered(address)
-                return found
-        raise NoManager from failure
-
     @asynccontextmanager
     async def stream(
-        self, address: str, path: str, body: Any = None, *, silence_s: float | None = None
+        self, address: str, path: str, body: object, *, silence_s: float | None = None
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """POST; lines of the answer until either end has enough.
-
-        Raises Unreachable, also when nothing came for `silence_s`; or what the manager says.
-        """
-        try:
-            async with self._request(address, "POST", path, body) as response:
-                if response.status != 200:
-                    raise faults.decode(await response.read())
-                yield _lines(response, silence_s)
-        except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise Unreachable(address, reason_of(error)) from error
+        """Like `download`, but yield lines, and wait at most STREAM_START_S for an answer."""
+        async with AsyncExitStack() as stack:
+            try:
+                async with asyncio.timeout(STREAM_START_S):
+                    opening = self.download(address, path, body, silence_s=silence_s)
+                    chunks = await stack.enter_async_context(opening)
+            except TimeoutError as error:
+                raise Unreachable(address, reason_of(error)) from error
+            yield _split_lines(chunks)
 
     @asynccontextmanager
     async def download(
         self,
         address: str,
         path: str,
-        body: Any = None,
+        body: object,
         *,
         server: str = MANAGER_NAME,
         silence_s: float | None = None,
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """POST; the answer's bytes as they come. `server`: a node's id, for one that needn't be a
-        manager. Raises Unreachable, also when nothing came for `silence_s`; or what is said there.
-        """
-        try:
-            async with self._request(
-                address, "POST", path, body, server=server, silence_s=silence_s
-            ) as response:
-                if response.status != 200:
-                    raise faults.decode(await response.read())
-                yield response.content.iter_any()
-        except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise Unreachable(address, reason_of(error)) from error
+        """POST `body` and yield the answer's chunks. Also raises the node's own error."""
+        async with self.request(
+            address, "POST", path, body, server=server, silence_s=silence_s
+        ) as response:
+            if response.status != 200:
+                raise faults.decode(await response.read())
+            yield response.content.iter_any()
 
     @asynccontextmanager
-    async def get(
+    async def request(
         self,
         address: str,
+        verb: str,
         path: str,
+        body: object = None,
         *,
-        server: str,
         headers: Mapping[str, str] | None = None,
+        server: str = MANAGER_NAME,
         silence_s: float | None = None,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Whatever answer comes from the node whose id is `server`. Raises Unreachable."""
+        """Yield the response, whatever its status, from a manager or the node whose id is `server`.
+
+        Raises Unreachable, also when nothing arrives for `silence_s`.
+        """
+        if self._closed:
+            raise Unreachable(address, "the client is closed")
+        if self._session is None:
+            self._session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0))
+        limits = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=silence_s)
         try:
-            async with self._request(
-                address, "GET", path, None, headers=headers, server=server, silence_s=silence_s
+            async with self._session.request(
+                verb,
+                f"https://{address}{path}",
+                data=msgspec.json.encode(body) if body is not None else None,
+                ssl=self._tls(),
+                headers=headers,
+                server_hostname=server,
+                timeout=limits,
             ) as response:
                 yield response
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
             raise Unreachable(address, reason_of(error)) from error
 
-    def _request(
-        self,
-        address: str,
-        method: str,
-        path: str,
-        body: Any,
-        *,
-        headers: Mapping[str, str] | None = None,
-        server: str = MANAGER_NAME,
-        silence_s: float | None = None,
-    ) -> Any:
-        if self._closed:
-            raise Unreachable(address, "the client is closed")
-        if self._session is None:
-            self._session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0))
-        return self._session.request(
-            method,
-            f"https://{address}{path}",
-            data=msgspec.json.encode(body) if body is not None else None,
-            ssl=self._tls(),
-            headers=headers,
-            server_hostname=server,
-            timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=silence_s),
-        )
-
-    async def close(self) -> None:
+    async def aclose(self) -> None:
         """For good."""
         self._closed = True
         if self._session is not None:
@@ -219,15 +178,31 @@ class PeerClient:
             self._session = None
 
 
-async def _lines(response: aiohttp.ClientResponse, silence_s: float | None) -> AsyncIterator[bytes]:
+@dataclass(frozen=True, slots=True)
+class ManagerCaller:
+    """A node's client together with the managers that the node knows."""
+
+    client: PeerClient
+    managers: Managers
+
+    async def ask(self, method: PeerMethod[Question, Reply], question: Question) -> Reply:
+        """Call the first manager that can be reached. Raises NoManager, or that manager's error."""
+        failure: Unreachable | None = None
+        for address in self.managers.in_order():
+            try:
+                reply = await self.client.call(address, method, question)
+            except Unreachable as error:
+                self.managers.failed(address)
+                failure = error
+            else:
+                self.managers.answered(address)
+                return reply
+        raise NoManager from failure
+
+
+async def _split_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     rest: list[bytes] = []
-    chunks = response.content.iter_any()
-    while True:
-        try:
-            async with asyncio.timeout(silence_s):
-                chunk = await anext(chunks)
-        except StopAsyncIteration:
-            return
+    async for chunk in chunks:
         first, *lines = chunk.split(b"\n")
         rest.append(first)
         for line in lines:

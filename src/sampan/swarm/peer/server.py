@@ -2,19 +2,8 @@
 
 A `PeerRoute` says whom it serves: `ANYONE` (no certificate needed), `MEMBERS` (workers and
 managers) or `MANAGERS`. Its handler gets a `PeerCall`: the caller's `Identity`, the decoded body,
-and ways to answer: one JSON value, or JSON lines for as long as both want.
-
-    async def heartbeat(call: PeerCall) -> StreamResponse:
-        beat = await call.body(Beat)
-        return call.answer(await dispatcher.heartbeat(call.node_id, beat))
-
-    async def session(call: PeerCall) -> StreamResponse:
-        async with call.lines() as lines:
-            async for message in dispatcher.session(call.node_id):
-                await lines.send(message)
-        return lines.response
-
-    PeerRoute("POST", "/dispatcher/heartbeat", MEMBERS, heartbeat)
+and ways to answer: one JSON value, or a stream for as long as both want. Most routes are made
+by a `PeerMethod` (methods.py).
 
 A certificate alone isn't enough: `admit` says what the cluster thinks of the node now, so a removed
 node is nobody, and a demoted one a worker, although their certificates are still good.
@@ -25,7 +14,6 @@ import logging
 import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
 import msgspec
@@ -48,16 +36,6 @@ CLOSING_S = 1.0
 
 Body = TypeVar("Body")
 Admit = Callable[[Identity], Identity | None]
-
-
-class LineStream:
-    """JSON values, one a line. `send` raises ConnectionError when the other end is gone."""
-
-    def __init__(self, response: web.StreamResponse) -> None:
-        self.response = response
-
-    async def send(self, value: Any) -> None:  # any msgspec value
-        await self.response.write(msgspec.json.encode(value) + b"\n")
 
 
 class PeerCall:
@@ -95,11 +73,19 @@ class PeerCall:
     def answer(self, value: Any = None) -> web.Response:  # any msgspec value
         return web.Response(body=msgspec.json.encode(value), content_type="application/json")
 
-    @asynccontextmanager
-    async def lines(self) -> AsyncIterator[LineStream]:
-        response = web.StreamResponse(headers={"Content-Type": "application/json-seq"})
+    async def answer_stream(
+        self, chunks: AsyncIterator[bytes], *, first: bytes | None = None
+    ) -> web.StreamResponse:
+        """Send `first` at once, then the chunks. Without `first`, the answer begins with the first
+        chunk, so that a failure before it is an ordinary error answer."""
+        if first is None:
+            first = await anext(chunks)
+        response = web.StreamResponse()
         await response.prepare(self.request)
-        yield LineStream(response)
+        await response.write(first)
+        async for chunk in chunks:
+            await response.write(chunk)
+        return response
 
 
 Handler = Callable[[PeerCall], Awaitable[web.StreamResponse]]

@@ -10,14 +10,14 @@ A write that lost a race raises OutOfDate: read again and decide again. Two lead
 harm for the same reason, as long as what both of them create has one id.
 """
 
-from collections.abc import AsyncIterator
-from contextlib import AbstractContextManager
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractContextManager, suppress
 from enum import StrEnum
 from typing import Protocol
 
 from sampan.errors import AlreadyExists, NotFound, SampanError, Unavailable
 from sampan.lib.dataclass import dataclass
-from sampan.swarm.model import Object
+from sampan.swarm.model import Node, Object
 from sampan.swarm.store.tables import Tables
 
 
@@ -122,3 +122,19 @@ class Store(Protocol):
 
     @property
     def max_changes(self) -> int: ...
+
+
+async def update_node(store: Store, node_id: str, change: Callable[[Node], Node]) -> None:
+    """Write what `change` makes of a node, unless nothing differs; after a lost race call it again.
+
+    Raises ObjectMissing, NoQuorum, and OutOfDate after 20 tries.
+    """
+    for _ in range(20):
+        node = store.tables.find(Node, node_id)
+        if node is None:
+            raise ObjectMissing(Node.KIND, node_id)
+        with suppress(OutOfDate):
+            if (changed := change(node)) != node:
+                await store.apply(Update(changed))
+            return
+    raise OutOfDate

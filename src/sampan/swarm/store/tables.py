@@ -7,7 +7,7 @@ Each lookup costs what it returns, not what there is.
 from collections.abc import Iterator, Mapping
 from typing import TypeVar, cast
 
-from sampan.swarm.model import KINDS, Object, Task
+from sampan.swarm.model import KINDS, Cluster, Object, Task
 
 Item = TypeVar("Item", bound=Object)
 
@@ -45,6 +45,10 @@ class Tables:
 
     def count(self, kind: type[Object]) -> int:
         return len(self._by_id[kind.KIND])
+
+    @property
+    def cluster(self) -> Cluster | None:
+        return next(iter(self.all(Cluster)), None)
 
     def tasks_of(self, service_id: str) -> list[Task]:
         return list(self._by_service.get(service_id, _NOTHING).values())

@@ -1,6 +1,8 @@
 """Three managers of which one or two are killed or cut off: what goes on, and what comes back."""
 
+import os
 import random
+import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -57,6 +59,19 @@ def test_a_killed_leader_is_replaced_and_comes_back(swarm):
     assert write(lost) == 201
     assert swarm.containers(lost, "web") == before  # went on, and were taken up again
     everything_is_right(swarm)
+
+
+def test_the_nodes_of_a_manager_whose_etcd_is_paused_get_new_tasks(swarm):
+    at = swarm.leader(swarm.managers)
+    store = others(swarm, at)[0].find_store()
+    assert store
+    os.kill(store, signal.SIGSTOP)
+    try:
+        swarm.serve(at, "spread", REPLICAS, "--replicas-max-per-node=1")
+        until(lambda: len(swarm.running(at, "spread")) == REPLICAS)
+    finally:
+        os.kill(store, signal.SIGCONT)
+    at.docker("service", "rm", "spread")
 
 
 def test_without_one_of_three_everything_works(swarm):

@@ -20,6 +20,7 @@ from sampan.swarm.messages import LogLine
 from sampan.swarm.model import Cluster, ContainerStatus, Node, NodeDescription, Task, TaskStatus
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Update
+from sampan.swarm.store.memory import MemoryStore
 from sampan.wire.services import ServiceContainer, TaskSpec
 from sampan.wire.swarm import NodeSpec, SwarmSpec
 from simulation.virtual import VirtualClock
@@ -225,7 +226,10 @@ class Manager:
     def __init__(self, store) -> None:
         self.store = store
         self.others = []
-        self.dispatcher = Dispatcher(store, VirtualClock(), lambda: self.others)
+        self.is_store_silent = False
+        self.dispatcher = Dispatcher(
+            store, VirtualClock(), lambda: self.others, lambda: self.is_store_silent
+        )
         self.broker = LogBroker(self.dispatcher.find_session)
         self.running = asyncio.ensure_future(self.dispatcher.run())
 
@@ -285,6 +289,33 @@ class RunningAgent:
         self.running.cancel()
         with suppress(asyncio.CancelledError):
             await self.running
+
+
+class World:
+    """One manager, one node."""
+
+    def __init__(self) -> None:
+        self.store = MemoryStore(VirtualClock().now_ns)
+        self.managers = [Manager(self.store)]
+        self.machine, self.net = Machine(), Net()
+        self.agent: RunningAgent | None = None
+
+    def start(self) -> None:
+        links = [manager.link("node1", self.net) for manager in self.managers]
+        self.agent = RunningAgent(self.machine, links)
+
+    async def run(self, *task_ids: str) -> None:
+        """Create the tasks, start the agent, and wait until they run."""
+        await begin(self.store, *map(task, task_ids))
+        self.start()
+        await until(lambda: all(self.state(each) == TaskState.RUNNING for each in task_ids))
+
+    def state(self, task_id: str) -> TaskState:
+        return status(self.store, task_id).state
+
+    @property
+    def node(self) -> Node:
+        return self.store.tables.find(Node, "node1")
 
 
 def cluster() -> Cluster:

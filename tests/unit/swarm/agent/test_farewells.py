@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from sampan.swarm.model import Attachment, Network, Task
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.memory import MemoryStore
-from simulation.virtual import VirtualClock, run
+from simulation.virtual import VirtualClock
 from unit.swarm.agent.fake_node import (
     Machine,
     Manager,
@@ -46,54 +46,48 @@ def here(identifier: str, node_id: str, address: str) -> Task:
 
 
 @pytest.mark.parametrize("managers", [1, 2], ids=["one manager", "a manager for each node"])
-def test_a_task_ends_when_the_slowest_node_has_stopped_sending_to_it(managers):
-    async def scenario() -> None:
-        store = MemoryStore(VirtualClock().now_ns)
-        network = Network(id="front", name="front", driver="overlay", vni=4097)
-        other = replace(node("node2"), data_path_addr="192.0.2.2")
-        tasks = [here("t1", "node1", "10.0.1.5/24"), here("t2", "node2", "10.0.1.6/24")]
-        await begin(store, other, network, *tasks)
-        ways = [Manager(store) for _ in range(managers)]
-        for one in ways:
-            one.others = [each.dispatcher.settling for each in ways if each is not one]
-        near, far = Machine(), SlowMachine()
-        agents = [
-            RunningAgent(near, [ways[0].link("node1", Net())]),
-            RunningAgent(far, [ways[-1].link("node2", Net())]),
-        ]
-        await until(lambda: {status(store, one.id).state for one in tasks} == {TaskState.RUNNING})
-        await until(lambda: far.leads_on)
-        far.slow_s = 2.0
-        await wish(store, "t1", TaskState.SHUTDOWN)
-        while far.leads_on:
-            assert near.containers["t1"].running
-            await asyncio.sleep(0.05)
-        await until(lambda: not near.containers["t1"].running, 1)
-        for each in agents:
-            await each.kill()
-        for one in ways:
-            await one.die()
-
-    run(scenario())
+async def test_a_task_ends_when_the_slowest_node_has_stopped_sending_to_it(managers):
+    store = MemoryStore(VirtualClock().now_ns)
+    network = Network(id="front", name="front", driver="overlay", vni=4097)
+    other = replace(node("node2"), data_path_addr="192.0.2.2")
+    tasks = [here("t1", "node1", "10.0.1.5/24"), here("t2", "node2", "10.0.1.6/24")]
+    await begin(store, other, network, *tasks)
+    ways = [Manager(store) for _ in range(managers)]
+    for one in ways:
+        one.others = [each.dispatcher.settling for each in ways if each is not one]
+    near, far = Machine(), SlowMachine()
+    agents = [
+        RunningAgent(near, [ways[0].link("node1", Net())]),
+        RunningAgent(far, [ways[-1].link("node2", Net())]),
+    ]
+    await until(lambda: {status(store, one.id).state for one in tasks} == {TaskState.RUNNING})
+    await until(lambda: far.leads_on)
+    far.slow_s = 2.0
+    await wish(store, "t1", TaskState.SHUTDOWN)
+    while far.leads_on:
+        assert near.containers["t1"].running
+        await asyncio.sleep(0.05)
+    await until(lambda: not near.containers["t1"].running, 1)
+    for each in agents:
+        await each.kill()
+    for one in ways:
+        await one.die()
 
 
-def test_a_node_that_is_stuck_is_not_waited_for_long():
-    async def scenario() -> None:
-        store = MemoryStore(VirtualClock().now_ns)
-        network = Network(id="front", name="front", driver="overlay", vni=4097)
-        tasks = [here("t1", "node1", "10.0.1.5/24"), here("t2", "node2", "10.0.1.6/24")]
-        await begin(store, node("node2"), network, *tasks)
-        manager, near, far = Manager(store), Machine(), SlowMachine()
-        agents = [
-            RunningAgent(near, [manager.link("node1", Net())]),
-            RunningAgent(far, [manager.link("node2", Net())]),
-        ]
-        await until(lambda: {status(store, one.id).state for one in tasks} == {TaskState.RUNNING})
-        far.slow_s = 1000.0
-        await wish(store, "t1", TaskState.SHUTDOWN)
-        await until(lambda: not near.containers["t1"].running, 5)
-        for each in agents:
-            await each.kill()
-        await manager.die()
-
-    run(scenario())
+async def test_a_node_that_is_stuck_is_not_waited_for_long():
+    store = MemoryStore(VirtualClock().now_ns)
+    network = Network(id="front", name="front", driver="overlay", vni=4097)
+    tasks = [here("t1", "node1", "10.0.1.5/24"), here("t2", "node2", "10.0.1.6/24")]
+    await begin(store, node("node2"), network, *tasks)
+    manager, near, far = Manager(store), Machine(), SlowMachine()
+    agents = [
+        RunningAgent(near, [manager.link("node1", Net())]),
+        RunningAgent(far, [manager.link("node2", Net())]),
+    ]
+    await until(lambda: {status(store, one.id).state for one in tasks} == {TaskState.RUNNING})
+    far.slow_s = 1000.0
+    await wish(store, "t1", TaskState.SHUTDOWN)
+    await until(lambda: not near.containers["t1"].running, 5)
+    for each in agents:
+        await each.kill()
+    await manager.die()

@@ -8,7 +8,7 @@ def _service(name: str, *ports: PortConfig, given: tuple[PortConfig, ...] = ()) 
     return Service(id=name, spec=spec(name, ports=ports), endpoint=Endpoint(ports=given))
 
 
-def test_a_port_is_one_services_until_it_gives_it_back() -> None:
+def test_a_port_is_one_services_until_it_gives_it_back():
     ports = Ports()
     held = _service("a", ingress_port(1, 80), given=(ingress_port(1, 80),))
     ports.hold(held)
@@ -20,14 +20,14 @@ def test_a_port_is_one_services_until_it_gives_it_back() -> None:
     assert ports.allocate(_service("d", ingress_port(2, 80))) == (ingress_port(2, 80),)
 
 
-def test_what_a_stored_service_no_longer_has_is_free() -> None:
+def test_what_a_stored_service_no_longer_has_is_free():
     ports = Ports()
     ports.hold(_service("a", given=(ingress_port(1, 80),)))
     ports.hold(_service("a", given=(ingress_port(1, 81),)))
     assert ports.allocate(_service("b", ingress_port(2, 80))) is not None
 
 
-def test_numbers_of_the_pool_go_round() -> None:
+def test_numbers_of_the_pool_go_round():
     ports = Ports()
     count = LAST_DYNAMIC - FIRST_DYNAMIC + 1
     given = []
@@ -39,7 +39,7 @@ def test_numbers_of_the_pool_go_round() -> None:
     assert given == [*range(FIRST_DYNAMIC, LAST_DYNAMIC + 1), FIRST_DYNAMIC]
 
 
-def test_the_same_target_keeps_its_number() -> None:
+def test_the_same_target_keeps_its_number():
     ports = Ports()
     had = (ingress_port(80, 30007), ingress_port(80, 30009))
     service = _service("a", ingress_port(80), ingress_port(80), ingress_port(81), given=had)

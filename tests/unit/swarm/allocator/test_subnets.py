@@ -16,7 +16,7 @@ def _has(subnet: str, vni: int = 4096) -> Network:
     return Network(id=subnet, name=subnet, subnets=(subnet,), gateways=("",), vni=vni)
 
 
-def test_pools_and_sizes_of_the_cluster_are_used_in_order() -> None:
+def test_pools_and_sizes_of_the_cluster_are_used_in_order():
     cluster = Cluster(
         id="c", spec=SwarmSpec(), address_pools=("172.20.0.0/25", "172.30.0.0/24"), subnet_size=26
     )
@@ -33,7 +33,7 @@ def test_pools_and_sizes_of_the_cluster_are_used_in_order() -> None:
         allocated(Network(id="7", name="7"), others, cluster)
 
 
-def test_new_networks_have_room_for_4000_and_none_holds_a_nodes_own_address() -> None:
+def test_new_networks_have_room_for_4000_and_none_holds_a_nodes_own_address():
     new = Network(id="n", name="n")
     dockers = Cluster(id="c", spec=SwarmSpec(), subnet_size=24)  # what its client always asks for
     assert allocated(new, [], dockers).subnets == ("10.0.0.0/20",)
@@ -46,14 +46,14 @@ def test_new_networks_have_room_for_4000_and_none_holds_a_nodes_own_address() ->
     assert allocated(new, [], dockers, nodes).subnets == ("10.0.32.0/20",)
 
 
-def test_a_subnet_that_was_asked_for_is_taken_or_refused() -> None:
+def test_a_subnet_that_was_asked_for_is_taken_or_refused():
     made = allocated(_asking("10.5.0.0/16", "10.5.0.9"), [_has("10.0.0.0/24")], None)
     assert (made.subnets, made.gateways) == (("10.5.0.0/16",), ("10.5.0.9",))
     with pytest.raises(SubnetOverlaps):
         allocated(_asking("10.0.0.128/25"), [_has("10.0.0.0/24")], None)
 
 
-def test_addresses_go_round_before_one_is_given_again() -> None:
+def test_addresses_go_round_before_one_is_given_again():
     network = Network(id="n", name="n", subnets=("10.0.0.0/29",), gateways=("10.0.0.1",), vni=4096)
     addresses = Addresses()
     addresses.put_network(network)

@@ -21,7 +21,7 @@ from sampan.wire.services import (
     UpdatePolicy,
 )
 from sampan.wire.services import Limit as Limits
-from unit.swarm.control.conftest import task, tcp
+from unit.swarm.control.conftest import spec, task, tcp
 
 RPC = "rpc error: code = InvalidArgument desc = "
 
@@ -211,3 +211,29 @@ def test_each_replica_may_have_a_moving_volume_of_its_own(manager):
 def test_labels_that_mean_something_are_checked(manager, labels, why):
     with pytest.raises(InvalidArgument, match=why):
         manager.service(Labels=labels)
+
+
+@pytest.mark.parametrize(
+    ("own", "inner", "why"),
+    [
+        ({}, {"org.sampan.schedule": "@daily"}, "no effect on containers: give it to the service"),
+        ({"org.sampan.cron": "@daily"}, {}, "label org.sampan.cron is unknown"),
+        ({}, {"org.sampan.scale.most": "3"}, "label org.sampan.scale.most is unknown"),
+        ({"org.sampan.health-on-failure": "kill"}, {}, "no effect on a service"),
+    ],
+)
+def test_a_label_without_effect_gets_a_warning(manager, own, inner, why):
+    services, wanted = manager.control.services, spec(Labels=own, **task(Labels=inner))
+    [warning] = manager.do(services.create(wanted)).Warnings
+    assert why in warning
+    version = services.inspect("web").Version.Index
+    assert manager.do(services.update("web", version, wanted)).Warnings == [warning]
+
+
+@pytest.mark.parametrize(
+    ("mode", "why"),
+    [(ServiceMode(), "0 of its 1 tasks run"), (ServiceMode(Global={}), "its mode is global")],
+)
+def test_a_refused_rebalance_names_its_reason(manager, mode, why):
+    with pytest.raises(InvalidArgument, match=why):
+        manager.do(manager.control.services.rebalance(manager.service(Mode=mode)))

@@ -5,7 +5,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from sampan.errors import NotFound
+from sampan.errors import NotFound, Unavailable
 from sampan.swarm.dispatcher.assignments import Assignments
 from sampan.swarm.dispatcher.liveness import Liveness
 from sampan.swarm.dispatcher.logs import IncompleteLogs, TaskLogs
@@ -27,12 +27,9 @@ from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Remove, Update
 from sampan.swarm.store.memory import MemoryStore
-from simulation.virtual import NANOS, VirtualClock, run
+from simulation.virtual import NANOS, VirtualClock
 from unit.swarm.agent.fake_node import (
-    Machine,
     Manager,
-    Net,
-    RunningAgent,
     begin,
     node,
     status,
@@ -55,7 +52,7 @@ def report(task_id: str, state: TaskState, at_ns: int = 1, message: str = "") ->
 # --- barriers -------------------------------------------------------------------------------------
 
 
-def test_a_barrier_is_never_ahead_of_the_news_that_it_was_asked_for():
+async def test_a_barrier_is_never_ahead_of_the_news_that_it_was_asked_for():
     class Told:
         def complete(self):
             return Assigned(revision=1, complete=True)
@@ -63,59 +60,53 @@ def test_a_barrier_is_never_ahead_of_the_news_that_it_was_asked_for():
         def changes(self):
             return Assigned(revision=2)
 
-    async def scenario() -> None:
-        session = Session(
-            identifier="s",
-            node_id="node1",
-            since_ns=0,
-            period_ns=NANOS,
-            assignments=Told(),
-            clock=VirtualClock(),
-            barriers=True,
-        )
-        async with aclosing(session.stream(Myself(node=node()), Managers(addresses=()))) as stream:
-            for _ in range(4):
-                await anext(stream)
-            session.outdated()
-            first = session.ask_barrier()
-            assert isinstance(await anext(stream), Assigned)
-            session.outdated()  # while those changes are on their way
-            second = session.ask_barrier()
-            assert await anext(stream) == Barrier(number=first)
-            assert second > first
-            assert isinstance(await anext(stream), Assigned)
-            assert await anext(stream) == Barrier(number=second)
-
-    run(scenario())
+    session = Session(
+        identifier="s",
+        node_id="node1",
+        since_ns=0,
+        period_ns=NANOS,
+        assignments=Told(),
+        clock=VirtualClock(),
+        barriers=True,
+    )
+    async with aclosing(session.stream(Myself(node=node()), Managers(addresses=()))) as stream:
+        for _ in range(4):
+            await anext(stream)
+        session.outdated()
+        first = session.ask_barrier()
+        assert isinstance(await anext(stream), Assigned)
+        session.outdated()  # while those changes are on their way
+        second = session.ask_barrier()
+        assert await anext(stream) == Barrier(number=first)
+        assert second > first
+        assert isinstance(await anext(stream), Assigned)
+        assert await anext(stream) == Barrier(number=second)
 
 
 # --- assignments ----------------------------------------------------------------------------------
 
 
-def test_a_node_hears_of_its_own_tasks_and_only_of_changes():
-    async def scenario() -> None:
-        store = new_store()
-        pending = replace(task("t3"), status=TaskStatus(state=TaskState.PENDING))
-        await begin(store, task("t1"), replace(task("t2"), node_id="node2"), pending)
-        told = Assignments("node1", store.tables, NetworkStates(store.tables))
-        first = told.complete()
-        assert first.complete
-        assert [each.id for each in first.tasks] == ["t1"]
-        assert told.changes() is None
-        await wish(store, "t1", TaskState.SHUTDOWN)
-        changes = told.changes()
-        assert changes is not None
-        assert [each.desired_state for each in changes.tasks] == [TaskState.SHUTDOWN]
-        own = store.tables.find(Task, "t1")
-        assert own is not None
-        await store.apply(Update(replace(own, status=TaskStatus(state=TaskState.RUNNING))))
-        assert told.changes() is None
-        await store.apply(Remove(store.tables.find(Task, "t1")))
-        changes = told.changes()
-        assert changes is not None
-        assert changes.removed_tasks == ("t1",)
-
-    run(scenario())
+async def test_a_node_hears_of_its_own_tasks_and_only_of_changes():
+    store = new_store()
+    pending = replace(task("t3"), status=TaskStatus(state=TaskState.PENDING))
+    await begin(store, task("t1"), replace(task("t2"), node_id="node2"), pending)
+    told = Assignments("node1", store.tables, NetworkStates(store.tables))
+    first = told.complete()
+    assert first.complete
+    assert [each.id for each in first.tasks] == ["t1"]
+    assert told.changes() is None
+    await wish(store, "t1", TaskState.SHUTDOWN)
+    changes = told.changes()
+    assert changes is not None
+    assert [each.desired_state for each in changes.tasks] == [TaskState.SHUTDOWN]
+    own = store.tables.find(Task, "t1")
+    assert own is not None
+    await store.apply(Update(replace(own, status=TaskStatus(state=TaskState.RUNNING))))
+    assert told.changes() is None
+    await store.apply(Remove(store.tables.find(Task, "t1")))
+    changes = told.changes()
+    assert changes is not None
+    assert changes.removed_tasks == ("t1",)
 
 
 def test_messages_survive_the_wire():
@@ -143,22 +134,19 @@ class Unlucky(MemoryStore):
 
 
 @pytest.mark.parametrize("losses", [0, 1, 5])
-def test_reports_are_written_together_and_again_after_a_lost_race(losses):
-    async def scenario() -> None:
-        store = Unlucky(0)
-        await begin(store, *[task(f"t{number}") for number in range(50)])
-        store.losses, store.transactions = losses, 0
-        writer = ReportWriter(store, VirtualClock())
-        running = asyncio.ensure_future(writer.run())
-        calls = [
-            writer.write("node1", [report(f"t{number}", TaskState.RUNNING)]) for number in range(50)
-        ]
-        await asyncio.gather(*calls)
-        running.cancel()
-        assert all(one.status.state == TaskState.RUNNING for one in store.tables.all(Task))
-        assert losses or store.transactions == 1
-
-    run(scenario())
+async def test_reports_are_written_together_and_again_after_a_lost_race(losses):
+    store = Unlucky(0)
+    await begin(store, *[task(f"t{number}") for number in range(50)])
+    store.losses, store.transactions = losses, 0
+    writer = ReportWriter(store, VirtualClock())
+    running = asyncio.ensure_future(writer.run())
+    calls = [
+        writer.write("node1", [report(f"t{number}", TaskState.RUNNING)]) for number in range(50)
+    ]
+    await asyncio.gather(*calls)
+    running.cancel()
+    assert all(one.status.state == TaskState.RUNNING for one in store.tables.all(Task))
+    assert losses or store.transactions == 1
 
 
 @pytest.mark.parametrize(
@@ -172,62 +160,53 @@ def test_reports_are_written_together_and_again_after_a_lost_race(losses):
     ],
     ids=["a step back", "another node's", "removed", "older", "a manager's"],
 )
-def test_what_is_no_news_is_dropped(node_id, sent):
-    async def scenario() -> None:
-        store = new_store()
-        running = TaskStatus(state=TaskState.RUNNING, timestamp_ns=5)
-        await begin(store, replace(task("t1"), status=running))
-        writer = ReportWriter(store, VirtualClock())
-        work = asyncio.ensure_future(writer.run())
-        await writer.write(node_id, [sent])
-        work.cancel()
-        assert status(store, "t1") == running
-
-    run(scenario())
+async def test_what_is_no_news_is_dropped(node_id, sent):
+    store = new_store()
+    running = TaskStatus(state=TaskState.RUNNING, timestamp_ns=5)
+    await begin(store, replace(task("t1"), status=running))
+    writer = ReportWriter(store, VirtualClock())
+    work = asyncio.ensure_future(writer.run())
+    await writer.write(node_id, [sent])
+    work.cancel()
+    assert status(store, "t1") == running
 
 
 # --- sessions -------------------------------------------------------------------------------------
 
 
-def test_a_stranger_and_an_old_session_are_refused():
-    async def scenario() -> None:
-        store = new_store()
-        await begin(store)
-        manager = Manager(store)
-        hello = Hello(description=NodeDescription())
-        with pytest.raises(NotFound):
-            await anext(manager.dispatcher.session("stranger", hello, ""))
-        async with aclosing(manager.dispatcher.session("node1", hello, "")) as first:
-            old = await anext(first)
-            async with aclosing(manager.dispatcher.session("node1", hello, "")) as second:
-                new = await anext(second)
-                with pytest.raises(NotFound):
-                    await manager.dispatcher.beat("node1", old.session)
-                assert await manager.dispatcher.beat("node1", new.session) == 5_000_000_000
-        await manager.die()
-
-    run(scenario())
+async def test_a_stranger_and_an_old_session_are_refused():
+    store = new_store()
+    await begin(store)
+    manager = Manager(store)
+    hello = Hello(description=NodeDescription())
+    with pytest.raises(NotFound):
+        await anext(manager.dispatcher.session("stranger", hello, ""))
+    async with aclosing(manager.dispatcher.session("node1", hello, "")) as first:
+        old = await anext(first)
+        async with aclosing(manager.dispatcher.session("node1", hello, "")) as second:
+            new = await anext(second)
+            with pytest.raises(NotFound):
+                await manager.dispatcher.beat("node1", old.session)
+            assert await manager.dispatcher.beat("node1", new.session) == 5_000_000_000
+    await manager.die()
 
 
-def test_a_manager_whose_replica_is_behind_waits_before_it_says_what_to_run():
-    async def scenario() -> None:
-        store = new_store()
-        await begin(store)
-        manager = Manager(store)
-        hello = Hello(description=NodeDescription(), revision=store.tables.revision + 2)
-        stream = manager.dispatcher.session("node1", hello, "")
-        first = asyncio.ensure_future(anext(stream))
-        await asyncio.sleep(1)
-        assert not first.done()
-        await store.apply(Create(task("t1")), Create(task("t2")))
-        await store.apply(Create(task("t3")))
-        await first
-        messages = [await anext(stream) for _ in range(3)]
-        assert len(messages[-1].tasks) == 3
-        await stream.aclose()
-        await manager.die()
-
-    run(scenario())
+async def test_a_manager_whose_replica_is_behind_waits_before_it_says_what_to_run():
+    store = new_store()
+    await begin(store)
+    manager = Manager(store)
+    hello = Hello(description=NodeDescription(), revision=store.tables.revision + 2)
+    stream = manager.dispatcher.session("node1", hello, "")
+    first = asyncio.ensure_future(anext(stream))
+    await asyncio.sleep(1)
+    assert not first.done()
+    await store.apply(Create(task("t1")), Create(task("t2")))
+    await store.apply(Create(task("t3")))
+    await first
+    messages = [await anext(stream) for _ in range(3)]
+    assert len(messages[-1].tasks) == 3
+    await stream.aclose()
+    await manager.die()
 
 
 class Claims:
@@ -240,26 +219,23 @@ class Claims:
         return self.now
 
 
-def test_the_leader_declares_down_what_nobody_has_in_session():
-    async def scenario() -> None:
-        store, clock = new_store(), VirtualClock()
-        ready = NodeStatus(state=NodeState.READY, since_ns=clock.now_ns())
-        await begin(store, *[replace(node(f"n{number}"), status=ready) for number in range(3)])
-        here = Claims({"n0": ready.since_ns, "n1": ready.since_ns - 1})
-        work = asyncio.ensure_future(Liveness(store, clock, lambda: [here, Claims(None)]).run())
+async def test_the_leader_declares_down_what_nobody_has_in_session():
+    store, clock = new_store(), VirtualClock()
+    ready = NodeStatus(state=NodeState.READY, since_ns=clock.now_ns())
+    await begin(store, *[replace(node(f"n{number}"), status=ready) for number in range(3)])
+    here = Claims({"n0": ready.since_ns, "n1": ready.since_ns - 1})
+    work = asyncio.ensure_future(Liveness(store, clock, lambda: [here, Claims(None)]).run())
 
-        def state(node_id: str) -> NodeState:
-            found = store.tables.find(Node, node_id)
-            assert found is not None
-            return found.status.state
+    def state(node_id: str) -> NodeState:
+        found = store.tables.find(Node, node_id)
+        assert found is not None
+        return found.status.state
 
-        await asyncio.sleep(14)
-        assert state("n1") == state("n2") == NodeState.READY
-        await until(lambda: state("n1") == state("n2") == NodeState.DOWN, 30)
-        assert state("n0") == NodeState.READY
-        work.cancel()
-
-    run(scenario())
+    await asyncio.sleep(14)
+    assert state("n1") == state("n2") == NodeState.READY
+    await until(lambda: state("n1") == state("n2") == NodeState.DOWN, 30)
+    assert state("n0") == NodeState.READY
+    work.cancel()
 
 
 # --- logs -----------------------------------------------------------------------------------------
@@ -269,98 +245,97 @@ def line(task_id: str, text: str) -> LogLine:
     return LogLine(task_id=task_id, stream="stdout", time_ns=1, data=text.encode())
 
 
-def test_logs_come_from_the_node_and_end():
-    async def scenario() -> None:
-        store, machine = new_store(), Machine()
-        await begin(store, task("t1"), task("t2"))
-        manager = Manager(store)
-        agent = RunningAgent(machine, [manager.link("node1", Net())])
-        await until(lambda: status(store, "t1").state == TaskState.RUNNING)
-        machine.log = {
-            "t1": [line("t1", f"{number}\n") for number in range(3000)],
-            "t2": [line("t2", "x")],
-        }
-        logs = TaskLogs(store, lambda: [manager.broker])
-        tasks = store.tables.all(Task)
-        found = [one async for batch in logs.read(tasks, LogOptions()) for one in batch]
-        own = [one.data for one in found if one.task_id == "t1"]
-        assert own == [one.data for one in machine.log["t1"]]
-        assert len(found) == 3001
-        await agent.kill()
-        await manager.die()
-
-    run(scenario())
+def logs_of(world, *others):
+    return TaskLogs(world.store, lambda: [*others, world.managers[0].broker])
 
 
-def test_an_old_task_whose_container_was_pruned_has_no_log_and_spoils_no_others():
-    async def scenario() -> None:
-        store, machine = new_store(), Machine()
-        await begin(store, task("t1"), task("t2"))
-        manager = Manager(store)
-        agent = RunningAgent(machine, [manager.link("node1", Net())])
-        await until(lambda: status(store, "t1").state == TaskState.RUNNING)
-        machine.log = {"t1": None, "t2": [line("t2", "x")]}
-        logs = TaskLogs(store, lambda: [manager.broker])
-        tasks = store.tables.all(Task)
-        found = [one async for batch in logs.read(tasks, LogOptions()) for one in batch]
-        assert [one.data for one in found] == [b"x"]
-        await agent.kill()
-        await manager.die()
-
-    run(scenario())
+async def test_logs_come_from_the_node_and_end(world):
+    await world.run("t1", "t2")
+    world.machine.log = {
+        "t1": [line("t1", f"{number}\n") for number in range(3000)],
+        "t2": [line("t2", "x")],
+    }
+    logs = logs_of(world)
+    tasks = world.store.tables.all(Task)
+    found = [one async for batch in logs.read(tasks, LogOptions()) for one in batch]
+    own = [one.data for one in found if one.task_id == "t1"]
+    assert own == [one.data for one in world.machine.log["t1"]]
+    assert len(found) == 3001
 
 
-def test_a_long_log_takes_few_round_trips_and_no_pauses():
-    async def scenario() -> None:
-        store, machine = new_store(), Machine()
-        await begin(store, task("t1"))
-        manager = Manager(store)
-        agent = RunningAgent(machine, [manager.link("node1", Net())])
-        await until(lambda: status(store, "t1").state == TaskState.RUNNING)
-        machine.log = {"t1": [line("t1", f"{number}\n") for number in range(30_000)]}
-        begun_ns = manager.dispatcher._clock.now_ns()
-        logs = TaskLogs(store, lambda: [manager.broker])
-        batches = [batch async for batch in logs.read(store.tables.all(Task), LogOptions())]
-        assert sum(map(len, batches)) == 30_000
-        assert manager.dispatcher._clock.now_ns() - begun_ns < NANOS // 10
-        await agent.kill()
-        await manager.die()
-
-    run(scenario())
+async def test_an_old_task_whose_container_was_pruned_has_no_log_and_spoils_no_others(world):
+    await world.run("t1", "t2")
+    world.machine.log = {"t1": None, "t2": [line("t2", "x")]}
+    logs = logs_of(world)
+    tasks = world.store.tables.all(Task)
+    found = [one async for batch in logs.read(tasks, LogOptions()) for one in batch]
+    assert [one.data for one in found] == [b"x"]
 
 
-def test_following_goes_on_with_later_tasks_until_the_reader_goes():
-    async def scenario() -> None:
-        store, machine = new_store(), Machine()
-        await begin(store, task("t1"))
-        manager = Manager(store)
-        agent = RunningAgent(machine, [manager.link("node1", Net())])
-        await until(lambda: status(store, "t1").state == TaskState.RUNNING)
-        machine.log = {"t1": [line("t1", "one")], "t2": [line("t2", "two")]}
-        logs = TaskLogs(store, lambda: [manager.broker])
-        options = LogOptions(follow=True)
-        reading = logs.read(store.tables.all(Task), options, later=lambda _: True)
-        assert [one.data for one in await anext(reading)] == [b"one"]
-        await store.apply(Create(task("t2")))
-        assert [one.data for one in await anext(reading)] == [b"two"]
-        await reading.aclose()
-        assert not manager.broker._queues
-        await agent.kill()
-        await manager.die()
-
-    run(scenario())
+async def test_a_long_log_takes_few_round_trips_and_no_pauses(world):
+    await world.run("t1")
+    world.machine.log = {"t1": [line("t1", f"{number}\n") for number in range(30_000)]}
+    begun_ns = world.managers[0].dispatcher._clock.now_ns()
+    logs = logs_of(world)
+    batches = [batch async for batch in logs.read(world.store.tables.all(Task), LogOptions())]
+    assert sum(map(len, batches)) == 30_000
+    assert world.managers[0].dispatcher._clock.now_ns() - begun_ns < NANOS // 10
 
 
-def test_a_node_that_cannot_be_asked_is_told_of_at_the_end():
-    async def scenario() -> None:
-        store = new_store()
-        running = TaskStatus(state=TaskState.RUNNING)
-        await begin(store, replace(task("t1"), status=running))
-        manager = Manager(store)
-        logs = TaskLogs(store, lambda: [manager.broker])
-        with pytest.raises(IncompleteLogs, match="node node1 is not available"):
-            async for _ in logs.read(store.tables.all(Task), LogOptions()):
-                raise AssertionError("there is nothing to read")
-        await manager.die()
+async def test_following_goes_on_with_later_tasks_until_the_reader_goes(world):
+    await world.run("t1")
+    world.machine.log = {"t1": [line("t1", "one")], "t2": [line("t2", "two")]}
+    logs = logs_of(world)
+    options = LogOptions(follow=True)
+    reading = logs.read(world.store.tables.all(Task), options, later=lambda _: True)
+    assert [one.data for one in await anext(reading)] == [b"one"]
+    await world.store.apply(Create(task("t2")))
+    assert [one.data for one in await anext(reading)] == [b"two"]
+    await reading.aclose()
+    assert not world.managers[0].broker._queues
 
-    run(scenario())
+
+async def test_a_node_that_cannot_be_asked_is_told_of_at_the_end():
+    store = new_store()
+    running = TaskStatus(state=TaskState.RUNNING)
+    await begin(store, replace(task("t1"), status=running))
+    manager = Manager(store)
+    logs = TaskLogs(store, lambda: [manager.broker])
+    with pytest.raises(IncompleteLogs, match="node node1 is not available"):
+        async for _ in logs.read(store.tables.all(Task), LogOptions()):
+            raise AssertionError("there is nothing to read")
+    await manager.die()
+
+
+async def test_a_dead_manager_keeps_nobody_from_the_logs_of_other_managers_nodes(world):
+    class Dead:
+        def read(self, *_):
+            raise Unavailable("no answer")
+
+    await world.run("t1")
+    world.machine.log = {"t1": [line("t1", "x")]}
+    batches = logs_of(world, Dead()).read(world.store.tables.all(Task), LogOptions())
+    assert [one.data async for batch in batches for one in batch] == [b"x"]
+
+
+async def test_a_reader_that_stops_holds_few_lines_no_commits_and_no_other_reader(world):
+    await world.run("t1")
+    world.machine.log = {"t1": [line("t1", "x" * 1000)] * 20_000}
+    tasks, watchers = world.store.tables.all(Task), len(world.store._watchers._watchers)
+    async with aclosing(logs_of(world).read(tasks, LogOptions())) as stalled:
+        await anext(stalled)
+        await asyncio.sleep(60)
+        (queue,) = world.managers[0].broker._queues.values()
+        assert sum(len(batch.lines) for batch in queue._queue) <= 100
+        assert len(world.store._watchers._watchers) == watchers
+        assert sum([len(each) async for each in logs_of(world).read(tasks, LogOptions())]) == 20_000
+
+
+async def test_a_report_about_another_nodes_task_does_not_displace_the_true_one(world):
+    await begin(world.store, task("t1"))
+    writer = world.managers[0].dispatcher._reports
+    await asyncio.gather(
+        writer.write("node1", [report("t1", TaskState.RUNNING)]),
+        writer.write("node2", [report("t1", TaskState.FAILED)]),
+    )
+    assert world.state("t1") == TaskState.RUNNING

@@ -12,13 +12,13 @@ def cluster() -> Cluster:
     return replace(new_cluster(SwarmSpec(), networks((), 0, 0)), version=7)
 
 
-def test_nothing_is_made_anew_unasked() -> None:
+def test_nothing_is_made_anew_unasked():
     old = cluster()
     labelled = replace(old.spec, Labels={"a": "b"})
     assert changed(old, 7, labelled, Rotations()) == replace(old, spec=labelled)
 
 
-def test_one_token_is_rotated_without_the_other() -> None:
+def test_one_token_is_rotated_without_the_other():
     old = cluster()
     new = changed(old, 7, old.spec, Rotations(worker_token=True))
     assert new.worker_token_secret != old.worker_token_secret
@@ -28,7 +28,7 @@ def test_one_token_is_rotated_without_the_other() -> None:
     assert newer.manager_token_secret != old.manager_token_secret
 
 
-def test_the_unlock_key_follows_the_lock() -> None:
+def test_the_unlock_key_follows_the_lock():
     old = cluster()
     locked = replace(old.spec, EncryptionConfig=LockConfig(AutoLockManagers=True))
     new = changed(old, 7, locked, Rotations())
@@ -39,7 +39,7 @@ def test_the_unlock_key_follows_the_lock() -> None:
     assert changed(new, 7, old.spec, Rotations(unlock_key=True)).unlock_key == ""
 
 
-def test_another_root_is_begun() -> None:
+def test_another_root_is_begun():
     old = cluster()
     forced = replace(old.spec, CAConfig=replace(old.spec.CAConfig, ForceRotate=1))
     new = changed(old, 7, forced, Rotations())

@@ -7,8 +7,7 @@ from sampan.swarm.orchestrator.rebalance import move, targets
 from sampan.swarm.states import NodeState
 from sampan.wire.services import PlacementPreference, PlacementRules, SpreadOver, UpdatePolicy
 from simulation.agents import Behaviour
-from simulation.swarm import Swarm, spec
-from simulation.virtual import run
+from simulation.swarm import spec
 
 
 def spread(swarm, service_id):
@@ -24,94 +23,74 @@ async def lose_and_regain(swarm, service_id, node_id, count):
     await swarm.until_running(service_id, count)
 
 
-def test_a_node_that_is_back_gets_its_share_at_the_stated_pace():
-    async def play():
-        async with Swarm().running() as swarm:
-            nodes = await swarm.add_nodes(3)
-            labels = {"org.sampan.rebalance": "5m"}
-            service_id = await swarm.create(spec(replicas=6, Labels=labels))
-            await swarm.until_running(service_id, 6)
-            await lose_and_regain(swarm, service_id, nodes[0], 6)
-            assert spread(swarm, service_id) == [3, 3]
-            await swarm.pass_s(4 * 60)
-            assert spread(swarm, service_id) == [3, 3]
-            fewest = 6
-            for _ in range(300):
-                await swarm.pass_s(1)
-                fewest = min(fewest, len(swarm.running_tasks(service_id)))
-            assert spread(swarm, service_id) == [1, 2, 3]
-            await swarm.new_leader()
-            await swarm.pass_s(6 * 60)
-            assert (spread(swarm, service_id), fewest) == ([2, 2, 2], 6)
-            settled = {task.id for task in swarm.running_tasks(service_id)}
-            await swarm.pass_s(3600)
-            assert {task.id for task in swarm.running_tasks(service_id)} == settled
-
-    run(play())
+async def test_a_node_that_is_back_gets_its_share_at_the_stated_pace(swarm):
+    nodes = await swarm.add_nodes(3)
+    labels = {"org.sampan.rebalance": "5m"}
+    service_id = await swarm.create(spec(replicas=6, Labels=labels))
+    await swarm.until_running(service_id, 6)
+    await lose_and_regain(swarm, service_id, nodes[0], 6)
+    assert spread(swarm, service_id) == [3, 3]
+    await swarm.pass_s(4 * 60)
+    assert spread(swarm, service_id) == [3, 3]
+    fewest = 6
+    for _ in range(300):
+        await swarm.pass_s(1)
+        fewest = min(fewest, len(swarm.running_tasks(service_id)))
+    assert spread(swarm, service_id) == [1, 2, 3]
+    await swarm.new_leader()
+    await swarm.pass_s(6 * 60)
+    assert (spread(swarm, service_id), fewest) == ([2, 2, 2], 6)
+    settled = {task.id for task in swarm.running_tasks(service_id)}
+    await swarm.pass_s(3600)
+    assert {task.id for task in swarm.running_tasks(service_id)} == settled
 
 
-def test_all_at_once_by_hand():
-    async def play():
-        async with Swarm().running() as swarm:
-            nodes = await swarm.add_nodes(3)
-            service_id = await swarm.create(spec(replicas=6))
-            await swarm.until_running(service_id, 6)
-            await lose_and_regain(swarm, service_id, nodes[0], 6)
-            found = list(moves(swarm.service(service_id), swarm.tables, targets(swarm.tables)))
-            assert len(found) == 2
-            await swarm.store.apply(*map(move, found))
-            await swarm.pass_s(60)
-            assert spread(swarm, service_id) == [2, 2, 2]
-            assert swarm.status(service_id) == "completed"
-
-    run(play())
+async def test_all_at_once_by_hand(swarm):
+    nodes = await swarm.add_nodes(3)
+    service_id = await swarm.create(spec(replicas=6))
+    await swarm.until_running(service_id, 6)
+    await lose_and_regain(swarm, service_id, nodes[0], 6)
+    found = list(moves(swarm.service(service_id), swarm.tables, targets(swarm.tables)))
+    assert len(found) == 2
+    await swarm.store.apply(*map(move, found))
+    await swarm.pass_s(60)
+    assert spread(swarm, service_id) == [2, 2, 2]
+    assert swarm.status(service_id) == "completed"
 
 
-def test_a_move_that_fails_brings_no_older_spec_back():
-    async def play():
-        async with Swarm().running() as swarm:
-            nodes = await swarm.add_nodes(2)
-            on_failure = {"UpdateConfig": UpdatePolicy(FailureAction="rollback")}
-            service_id = await swarm.create(spec(replicas=4, image="first", **on_failure))
-            await swarm.until_running(service_id, 4)
-            await swarm.update(service_id, spec(replicas=4, image="second", **on_failure))
-            await swarm.until(lambda: swarm.status(service_id) == "completed")
-            await lose_and_regain(swarm, service_id, nodes[0], 4)
-            there = {task.id for task in swarm.tasks(service_id)}
-            swarm.agents.behave = lambda task: Behaviour(rejected=task.id not in there)
-            found = list(moves(swarm.service(service_id), swarm.tables, targets(swarm.tables)))
-            await swarm.store.apply(*map(move, found))
-            await swarm.pass_s(60)
-            assert swarm.status(service_id) == "paused"
-            images = {t.spec.ContainerSpec.Image for t in swarm.running_tasks(service_id)}
-            assert (images, len(swarm.running_tasks(service_id))) == ({"second"}, 4)
-
-    run(play())
+async def test_a_move_that_fails_brings_no_older_spec_back(swarm):
+    nodes = await swarm.add_nodes(2)
+    on_failure = {"UpdateConfig": UpdatePolicy(FailureAction="rollback")}
+    service_id = await swarm.create(spec(replicas=4, image="first", **on_failure))
+    await swarm.until_running(service_id, 4)
+    await swarm.update(service_id, spec(replicas=4, image="second", **on_failure))
+    await swarm.until(lambda: swarm.status(service_id) == "completed")
+    await lose_and_regain(swarm, service_id, nodes[0], 4)
+    there = {task.id for task in swarm.tasks(service_id)}
+    swarm.agents.behave = lambda task: Behaviour(rejected=task.id not in there)
+    found = list(moves(swarm.service(service_id), swarm.tables, targets(swarm.tables)))
+    await swarm.store.apply(*map(move, found))
+    await swarm.pass_s(60)
+    assert swarm.status(service_id) == "paused"
+    images = {t.spec.ContainerSpec.Image for t in swarm.running_tasks(service_id)}
+    assert (images, len(swarm.running_tasks(service_id))) == ({"second"}, 4)
 
 
-def test_preferences_come_before_single_nodes():
-    async def play():
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(3, rack="a")
-            over = PlacementPreference(Spread=SpreadOver(SpreadDescriptor="node.labels.rack"))
-            rules = {"Placement": PlacementRules(Preferences=[over])}
-            service_id = await swarm.create(spec(replicas=6, template=rules))
-            await swarm.until_running(service_id, 6)
-            await swarm.add_nodes(1, rack="b")
-            found = list(moves(swarm.service(service_id), swarm.tables, targets(swarm.tables)))
-            assert len(found) == 3  # half of them to the other rack
-
-    run(play())
+async def test_preferences_come_before_single_nodes(swarm):
+    await swarm.add_nodes(3, rack="a")
+    over = PlacementPreference(Spread=SpreadOver(SpreadDescriptor="node.labels.rack"))
+    rules = {"Placement": PlacementRules(Preferences=[over])}
+    service_id = await swarm.create(spec(replicas=6, template=rules))
+    await swarm.until_running(service_id, 6)
+    await swarm.add_nodes(1, rack="b")
+    found = list(moves(swarm.service(service_id), swarm.tables, targets(swarm.tables)))
+    assert len(found) == 3  # half of them to the other rack
 
 
-def test_a_node_without_room_gets_nothing():
-    async def play():
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(2)
-            service_id = await swarm.create(spec(replicas=6))
-            await swarm.until_running(service_id, 6)
-            (new,) = await swarm.add_nodes(1)
-            await swarm.change_node(new, Availability="pause")
-            assert not list(moves(swarm.service(service_id), swarm.tables, targets(swarm.tables)))
-
-    run(play())
+async def test_a_node_without_room_gets_nothing(swarm):
+    await swarm.add_nodes(2)
+    service_id = await swarm.create(spec(replicas=6))
+    await swarm.until_running(service_id, 6)
+    (new,) = await swarm.add_nodes(1)
+    await swarm.change_node(new, Availability="pause")
+    assert not list(moves(swarm.service(service_id), swarm.tables, targets(swarm.tables)))

@@ -12,8 +12,7 @@ from sampan.swarm.orchestrator.policies import replicas_of
 from sampan.swarm.orchestrator.scaling import CPU, REQUESTS, Scaling, decide, needed
 from sampan.swarm.store.interface import Update
 from sampan.swarm.wishes import with_own_count, with_replicas
-from simulation.swarm import Swarm, spec
-from simulation.virtual import run
+from simulation.swarm import spec
 
 WISH = Scaling(least=2, most=10, cpu=50, calm_ns=300 * NANOS)
 LABELS = {
@@ -79,31 +78,27 @@ def test_a_load_that_goes_up_and_down_moves_little():
     assert changes <= 24
 
 
-def test_it_follows_the_load_and_survives_its_leader():
+async def test_it_follows_the_load_and_survives_its_leader(swarm):
     async def load(swarm, service_id, cpu):
         for task in swarm.running_tasks(service_id):
             status = msgspec.structs.replace(task.status, cpu=cpu)
             await swarm.store.apply(Update(msgspec.structs.replace(task, status=status)))
 
-    async def play():
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(2)
-            service_id = await swarm.create(spec(replicas=1, Labels=LABELS))
-            await swarm.until_running(service_id, 2)
-            assert all(task.metered for task in swarm.running_tasks(service_id))
-            await swarm.pass_s(40)
-            await load(swarm, service_id, 100)
-            await swarm.until_running(service_id, 4)
-            await load(swarm, service_id, 10)
-            await swarm.pass_s(200)
-            await swarm.new_leader()
-            await swarm.pass_s(90)
-            assert len(swarm.running_tasks(service_id)) == 4
-            await swarm.pass_s(90)  # five minutes in all
-            assert len(swarm.running_tasks(service_id)) == 2
-            assert swarm.status(service_id) == ""
-
-    run(play())
+    await swarm.add_nodes(2)
+    service_id = await swarm.create(spec(replicas=1, Labels=LABELS))
+    await swarm.until_running(service_id, 2)
+    assert all(task.metered for task in swarm.running_tasks(service_id))
+    await swarm.pass_s(40)
+    await load(swarm, service_id, 100)
+    await swarm.until_running(service_id, 4)
+    await load(swarm, service_id, 10)
+    await swarm.pass_s(200)
+    await swarm.new_leader()
+    await swarm.pass_s(90)
+    assert len(swarm.running_tasks(service_id)) == 4
+    await swarm.pass_s(90)  # five minutes in all
+    assert len(swarm.running_tasks(service_id)) == 2
+    assert swarm.status(service_id) == ""
 
 
 def test_what_clients_send_back_does_not_count():
@@ -130,20 +125,16 @@ def manager_with_service():
     return made, made.control.services.inspect("web").Version.Index
 
 
-def test_reports_of_loads_cost_one_look_each_and_no_more_later():
-    async def play():
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(1)
-            service_id = await swarm.create(spec(replicas=2, Labels=LABELS))
-            await swarm.until_running(service_id, 2)
-            for number in range(60):  # not at the same moment of each period
-                [task, _] = swarm.running_tasks(service_id)
-                status = msgspec.structs.replace(task.status, cpu=45 + number % 2 * 10)
-                await swarm.store.apply(Update(msgspec.structs.replace(task, status=status)))
-                await swarm.pass_s(0.7)
-            scaler = next(part for part in swarm.parts if isinstance(part, Autoscaler))
-            before = scaler.planned
-            await swarm.pass_s(600)
-            assert scaler.planned - before <= 45
-
-    run(play())
+async def test_reports_of_loads_cost_one_look_each_and_no_more_later(swarm):
+    await swarm.add_nodes(1)
+    service_id = await swarm.create(spec(replicas=2, Labels=LABELS))
+    await swarm.until_running(service_id, 2)
+    for number in range(60):  # not at the same moment of each period
+        [task, _] = swarm.running_tasks(service_id)
+        status = msgspec.structs.replace(task.status, cpu=45 + number % 2 * 10)
+        await swarm.store.apply(Update(msgspec.structs.replace(task, status=status)))
+        await swarm.pass_s(0.7)
+    scaler = next(part for part in swarm.parts if isinstance(part, Autoscaler))
+    before = scaler.planned
+    await swarm.pass_s(600)
+    assert scaler.planned - before <= 45

@@ -38,38 +38,30 @@ def lasting(seconds):
     return lambda task: Behaviour(runs_for_s=seconds, ends=TaskState.COMPLETE)
 
 
-def test_it_runs_each_time_and_keeps_a_history():
-    async def play():
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(2)
-            swarm.agents.behave = lasting(5)
-            service_id = await begin(swarm, job())
-            await swarm.pass_s(HOUR_S - 10)
-            assert not swarm.tasks(service_id)
-            await swarm.pass_s(60)
-            assert [task.job_iteration for task in swarm.tasks(service_id)] == [1]
-            await swarm.pass_s(8 * HOUR_S)
-            done = swarm.tasks(service_id, TaskState.COMPLETE)
-            assert [task.job_iteration for task in done] == [5, 6, 7, 8, 9]
-
-    run(play())
+async def test_it_runs_each_time_and_keeps_a_history(swarm):
+    await swarm.add_nodes(2)
+    swarm.agents.behave = lasting(5)
+    service_id = await begin(swarm, job())
+    await swarm.pass_s(HOUR_S - 10)
+    assert not swarm.tasks(service_id)
+    await swarm.pass_s(60)
+    assert [task.job_iteration for task in swarm.tasks(service_id)] == [1]
+    await swarm.pass_s(8 * HOUR_S)
+    done = swarm.tasks(service_id, TaskState.COMPLETE)
+    assert [task.job_iteration for task in done] == [5, 6, 7, 8, 9]
 
 
-def test_what_was_due_without_a_leader_runs_once():
-    async def play():
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(1)
-            swarm.agents.behave = lasting(5)
-            service_id = await begin(swarm, job())
-            swarm._leader.cancel()
-            await swarm.pass_s(3.5 * HOUR_S)
-            await swarm.new_leader()
-            await swarm.pass_s(60)
-            assert swarm.service(service_id).job.iteration == 1
-            await swarm.pass_s(0.5 * HOUR_S)
-            assert swarm.service(service_id).job.iteration == 2
-
-    run(play())
+async def test_what_was_due_without_a_leader_runs_once(swarm):
+    await swarm.add_nodes(1)
+    swarm.agents.behave = lasting(5)
+    service_id = await begin(swarm, job())
+    swarm._leader.cancel()
+    await swarm.pass_s(3.5 * HOUR_S)
+    await swarm.new_leader()
+    await swarm.pass_s(60)
+    assert swarm.service(service_id).job.iteration == 1
+    await swarm.pass_s(0.5 * HOUR_S)
+    assert swarm.service(service_id).job.iteration == 2
 
 
 def test_a_run_that_still_goes_on():
@@ -107,73 +99,55 @@ def attempts(swarm, service_id):
     return Counter(task.job_iteration for task in swarm.tasks(service_id))
 
 
-def test_attempts_are_counted_beside_the_history_of_earlier_runs():
-    async def play():
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(1)
-            swarm.agents.behave = lasting(5)
-            restart = TaskRestart(Condition="on-failure", MaxAttempts=2, Delay=1)
-            service_id = await begin(swarm, job(template={"RestartPolicy": restart}))
-            await swarm.pass_s(5.5 * HOUR_S)
-            swarm.agents.behave = failing
-            await swarm.pass_s(HOUR_S)
-            assert attempts(swarm, service_id)[6] == 3
-            assert len(attempts(swarm, service_id)) == 5
-
-    run(play())
+async def test_attempts_are_counted_beside_the_history_of_earlier_runs(swarm):
+    await swarm.add_nodes(1)
+    swarm.agents.behave = lasting(5)
+    restart = TaskRestart(Condition="on-failure", MaxAttempts=2, Delay=1)
+    service_id = await begin(swarm, job(template={"RestartPolicy": restart}))
+    await swarm.pass_s(5.5 * HOUR_S)
+    swarm.agents.behave = failing
+    await swarm.pass_s(HOUR_S)
+    assert attempts(swarm, service_id)[6] == 3
+    assert len(attempts(swarm, service_id)) == 5
 
 
-def test_a_run_waits_for_all_attempts_of_the_one_before():
-    async def play():
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(1)
-            ends = iter([TaskState.FAILED, *9 * [TaskState.COMPLETE]])
-            swarm.agents.behave = lambda task: Behaviour(
-                runs_for_s=1.25 * HOUR_S, ends=how[task.id]
-            )
-            how = defaultdict(lambda: next(ends))
-            restart = TaskRestart(Condition="on-failure", MaxAttempts=3, Delay=1)
-            wanted = job(overlap="wait", template={"RestartPolicy": restart})
-            service_id = await begin(swarm, wanted)
-            await swarm.pass_s(3 * HOUR_S)  # from 9 to 10:15, again to 11:30
-            assert attempts(swarm, service_id) == {1: 2}
-            await swarm.pass_s(HOUR_S)
-            assert attempts(swarm, service_id) == {1: 2, 2: 1}
-
-    run(play())
+async def test_a_run_waits_for_all_attempts_of_the_one_before(swarm):
+    await swarm.add_nodes(1)
+    ends = iter([TaskState.FAILED, *9 * [TaskState.COMPLETE]])
+    swarm.agents.behave = lambda task: Behaviour(runs_for_s=1.25 * HOUR_S, ends=how[task.id])
+    how = defaultdict(lambda: next(ends))
+    restart = TaskRestart(Condition="on-failure", MaxAttempts=3, Delay=1)
+    wanted = job(overlap="wait", template={"RestartPolicy": restart})
+    service_id = await begin(swarm, wanted)
+    await swarm.pass_s(3 * HOUR_S)  # from 9 to 10:15, again to 11:30
+    assert attempts(swarm, service_id) == {1: 2}
+    await swarm.pass_s(HOUR_S)
+    assert attempts(swarm, service_id) == {1: 2, 2: 1}
 
 
-def test_without_a_limit_of_history_all_runs_stay():
-    async def play():
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(1)
-            [cluster] = swarm.tables.all(Cluster)
-            config = OrchestrationConfig(TaskHistoryRetentionLimit=-1)
-            changed = msgspec.structs.replace(cluster.spec, Orchestration=config)
-            await swarm.store.apply(Update(msgspec.structs.replace(cluster, spec=changed)))
-            swarm.agents.behave = lasting(5)
-            service_id = await begin(swarm, job())
-            await swarm.pass_s(7.5 * HOUR_S)
-            assert len(attempts(swarm, service_id)) == 7
-
-    run(play())
+async def test_without_a_limit_of_history_all_runs_stay(swarm):
+    await swarm.add_nodes(1)
+    [cluster] = swarm.tables.all(Cluster)
+    config = OrchestrationConfig(TaskHistoryRetentionLimit=-1)
+    changed = msgspec.structs.replace(cluster.spec, Orchestration=config)
+    await swarm.store.apply(Update(msgspec.structs.replace(cluster, spec=changed)))
+    swarm.agents.behave = lasting(5)
+    service_id = await begin(swarm, job())
+    await swarm.pass_s(7.5 * HOUR_S)
+    assert len(attempts(swarm, service_id)) == 7
 
 
-def test_a_manager_of_an_older_version_starts_no_second_run():
+async def test_a_manager_of_an_older_version_starts_no_second_run(swarm):
     """It runs the job at once with each update, and doesn't know up to when was looked."""
 
-    async def play():
-        async with Swarm().running() as swarm:
-            await swarm.add_nodes(1)
-            swarm.agents.behave = lasting(5)
-            service_id = await begin(swarm, job())
-            service = swarm.service(service_id)
-            older = JobStatus(iteration=1, last_execution_ns=swarm.clock.now_ns())
-            await swarm.store.apply(Update(msgspec.structs.replace(service, job=older)))
-            await swarm.pass_s(0.5 * HOUR_S)
-            assert attempts(swarm, service_id) == {1: 1}
-
-    run(play())
+    await swarm.add_nodes(1)
+    swarm.agents.behave = lasting(5)
+    service_id = await begin(swarm, job())
+    service = swarm.service(service_id)
+    older = JobStatus(iteration=1, last_execution_ns=swarm.clock.now_ns())
+    await swarm.store.apply(Update(msgspec.structs.replace(service, job=older)))
+    await swarm.pass_s(0.5 * HOUR_S)
+    assert attempts(swarm, service_id) == {1: 1}
 
 
 def test_a_manager_without_the_time_zone_runs_nothing(monkeypatch):

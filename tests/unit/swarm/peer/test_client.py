@@ -1,6 +1,11 @@
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
 from sampan import errors
 from sampan.swarm.peer import faults
-from sampan.swarm.peer.client import Managers
+from sampan.swarm.peer.client import Managers, PeerClient, Unreachable
 from sampan.swarm.store.interface import NameTaken, NoQuorum, OutOfDate
 
 
@@ -38,3 +43,14 @@ def test_failures_arrive_as_what_they_were():
 
 def test_what_isnt_understood_is_an_internal_failure():
     assert isinstance(faults.decode(b"<html>"), errors.Internal)
+
+
+async def test_a_stream_that_never_begins_is_given_up():
+    class Paused(PeerClient):
+        @asynccontextmanager
+        async def request(self, *_, **__):
+            yield await asyncio.Event().wait()
+
+    with pytest.raises(Unreachable):
+        async with Paused(None).stream("a", "/", None):
+            pass

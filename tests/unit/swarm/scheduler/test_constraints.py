@@ -49,11 +49,11 @@ NODE = Node(
         ("node.unknown!=x", False),
     ],
 )
-def test_a_constraint_holds_or_not(text: str, holds: bool) -> None:
+def test_a_constraint_holds_or_not(text: str, holds: bool):
     assert node_matches([text], NODE) is holds
 
 
-def test_all_must_hold() -> None:
+def test_all_must_hold():
     assert node_matches(["node.role==manager", "node.labels.zone==a"], NODE)
     assert not node_matches(["node.role==manager", "node.labels.zone==b"], NODE)
 
@@ -70,20 +70,20 @@ def test_all_must_hold() -> None:
         ("node.id!=a==b", "key 'node.id!=a' is invalid"),
     ],
 )
-def test_the_grammar_is_swarmkits(text: str, message: str) -> None:
+def test_the_grammar_is_swarmkits(text: str, message: str):
     with pytest.raises(InvalidArgument) as caught:
         parse([text])
     assert caught.value.message == message
 
 
-def test_platforms_go_by_either_name_of_an_architecture() -> None:
+def test_platforms_go_by_either_name_of_an_architecture():
     assert runs_platform([], NODE)
     assert runs_platform([PlatformSpec(Architecture="amd64", OS="linux")], NODE)
     assert runs_platform([PlatformSpec(OS="windows"), PlatformSpec(OS="linux")], NODE)
     assert not runs_platform([PlatformSpec(Architecture="arm64", OS="linux")], NODE)
 
 
-def test_what_is_spread_over() -> None:
+def test_what_is_spread_over():
     assert label_value("node.labels.zone", NODE) == "A"
     assert label_value("engine.labels.disk", NODE) == "ssd"
     assert label_value("node.labels.none", NODE) == ""

@@ -20,50 +20,41 @@ class Quorum:
         return {"kvs": [{"mod_revision": str(await answer)}]}
 
 
-def test_a_question_serves_those_who_came_before_it_and_nobody_else():
-    async def scenario():
-        quorum = Quorum()
-        freshness = Freshness(quorum, "/p/")
-        callers = [asyncio.create_task(freshness.revision())]
-        await asyncio.sleep(0)
-        callers += [asyncio.create_task(freshness.revision()) for _ in range(5)]
-        await asyncio.sleep(0)
-        quorum.questions[0].set_result(7)
-        assert await callers[0] == 7
-        await asyncio.sleep(0)
-        quorum.questions[1].set_result(8)
-        assert set(await asyncio.gather(*callers[1:])) == {8}
-        assert len(quorum.questions) == 2
-
-    asyncio.run(scenario())
+async def test_a_question_serves_those_who_came_before_it_and_nobody_else():
+    quorum = Quorum()
+    freshness = Freshness(quorum, "/p/")
+    callers = [asyncio.create_task(freshness.revision())]
+    await asyncio.sleep(0)
+    callers += [asyncio.create_task(freshness.revision()) for _ in range(5)]
+    await asyncio.sleep(0)
+    quorum.questions[0].set_result(7)
+    assert await callers[0] == 7
+    await asyncio.sleep(0)
+    quorum.questions[1].set_result(8)
+    assert set(await asyncio.gather(*callers[1:])) == {8}
+    assert len(quorum.questions) == 2
 
 
-def test_who_goes_away_while_asking_leaves_nobody_an_old_answer():
-    async def scenario():
-        quorum = Quorum()
-        freshness = Freshness(quorum, "/p/")
-        callers = [asyncio.create_task(freshness.revision())]
-        await asyncio.sleep(0)
-        callers += [asyncio.create_task(freshness.revision()) for _ in range(2)]
-        await asyncio.sleep(0)
-        quorum.questions[0].set_result(7)
-        await callers[0]
-        await asyncio.sleep(0)
-        callers[1].cancel()
-        await asyncio.sleep(0.01)
-        assert len(quorum.questions) == 3, "the second answer never came"
-        quorum.questions[2].set_result(8)
-        assert await callers[2] == 8
-
-    asyncio.run(scenario())
+async def test_who_goes_away_while_asking_leaves_nobody_an_old_answer():
+    quorum = Quorum()
+    freshness = Freshness(quorum, "/p/")
+    callers = [asyncio.create_task(freshness.revision())]
+    await asyncio.sleep(0)
+    callers += [asyncio.create_task(freshness.revision()) for _ in range(2)]
+    await asyncio.sleep(0)
+    quorum.questions[0].set_result(7)
+    await callers[0]
+    await asyncio.sleep(0)
+    callers[1].cancel()
+    await asyncio.sleep(0.01)
+    assert len(quorum.questions) == 3, "the second answer never came"
+    quorum.questions[2].set_result(8)
+    assert await callers[2] == 8
 
 
-def test_without_a_quorum_only_the_first_reader_waits():
-    async def scenario():
-        quorum = Quorum()
-        quorum.silent = True
-        freshness = Freshness(quorum, "/p/")
-        assert [await freshness.revision() for _ in range(4)] == [0] * 4
-        assert len(quorum.questions) == 1
-
-    asyncio.run(scenario())
+async def test_without_a_quorum_only_the_first_reader_waits():
+    quorum = Quorum()
+    quorum.silent = True
+    freshness = Freshness(quorum, "/p/")
+    assert [await freshness.revision() for _ in range(4)] == [0] * 4
+    assert len(quorum.questions) == 1

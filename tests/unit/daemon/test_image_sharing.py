@@ -6,9 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.daemon.image_handing import Asked, HandedImages
+from sampan.daemon.image_sharing import SharedImages
 from sampan.errors import NotFound
-from sampan.swarm.peer.client import Managers
+from sampan.swarm.image_sources import ImageAsked
+from sampan.swarm.peer.client import ManagerCaller, Managers
 from sampan.swarm.store.interface import ObjectMissing
 from sampan.swarm.store.memory import MemoryStore
 from unit.swarm.agent.fake_node import begin, task
@@ -21,7 +22,7 @@ class Client:
         self.archives = archives
 
     @asynccontextmanager
-    async def download(self, address, path, body):
+    async def download(self, address, path, body, *, silence_s):
         if self.archives[address] is None:
             raise NotFound("No such image: built:1")
         yield self.archives[address]
@@ -41,8 +42,8 @@ def test_the_first_manager_that_has_it_whole_is_enough():
     archives = {"a": None, "b": b"half", "c": b"whole"}
     managers = Managers(archives)
     managers.in_order = lambda: list(archives)
-    handed = HandedImages(None, loader, (Client(archives), managers))
-    asyncio.run(handed.fetch(task("t1")))
+    handed = SharedImages(*[None] * 4, loader, None, ManagerCaller(Client(archives), managers))
+    asyncio.run(handed.fetch_archive(task("t1")))
     assert loader.loaded == [b"half", b"whole"]
 
 
@@ -50,10 +51,10 @@ def test_a_node_gets_the_images_of_its_own_tasks_only():
     async def scenario():
         store = MemoryStore()
         await begin(store, task("t1"))
-        [route] = HandedImages(None, None).routes(store)
+        route = SharedImages(*[None] * 6).route_archives(store)
 
         async def body(kind):
-            return Asked("t1")
+            return ImageAsked(task="t1")
 
         with pytest.raises(ObjectMissing):
             await route.handler(SimpleNamespace(body=body, node_id="node2"))

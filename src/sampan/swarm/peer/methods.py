@@ -1,0 +1,56 @@
+"""Calls between nodes, each declared once: its route and its caller follow from the declaration.
+
+BEAT = PeerMethod("/dispatcher/beat", Beat, int)
+server.add([BEAT.route(lambda node_id, beat: ...)])
+period_ns = await client.call(address, BEAT, Beat(session))
+"""
+
+from collections.abc import Awaitable, Callable
+from inspect import isawaitable
+from types import NoneType
+from typing import Generic, TypeVar, cast
+
+from aiohttp import web
+
+from sampan.lib.dataclass import dataclass
+from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
+
+Question = TypeVar("Question")
+Reply = TypeVar("Reply")
+
+
+@dataclass(frozen=True, slots=True)
+class PeerMethod(Generic[Question, Reply]):
+    """A call with one JSON value each way. `roles` may make it; a `NoneType` question: no body."""
+
+    path: str
+    question: type[Question]
+    reply: type[Reply]
+    roles: frozenset[str] = MEMBERS
+    timeout_s: float = 10
+    verb: str = "POST"
+
+    def route(
+        self,
+        serve: Callable[[str, Question], Awaitable[Reply] | Reply],
+        *,
+        before: Callable[[], Awaitable[None]] | None = None,
+    ) -> PeerRoute:
+        """Return a route that awaits `before`, then calls `serve` with the caller's node id."""
+
+        async def handle(call: PeerCall, question: Question) -> Reply:
+            if before is not None:
+                await before()
+            reply = serve(call.node_id, question)
+            return cast("Reply", await reply if isawaitable(reply) else reply)
+
+        return self.route_call(handle)
+
+    def route_call(self, serve: Callable[[PeerCall, Question], Awaitable[Reply]]) -> PeerRoute:
+        """Return a route whose `serve` gets the whole call, with address and certificate."""
+
+        async def handle(call: PeerCall) -> web.StreamResponse:
+            question = None if self.question is NoneType else await call.body(self.question)
+            return call.answer(await serve(call, cast("Question", question)))
+
+        return PeerRoute(self.verb, self.path, self.roles, handle)
