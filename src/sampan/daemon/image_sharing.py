@@ -13,7 +13,7 @@ only the images of its own tasks, and private images only with their credentials
 import asyncio
 import logging
 import random
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
 
 import aiohttp
@@ -118,9 +118,7 @@ class SharedImages:
             credentials=ANONYMOUS,
             resolver=Resolver(_Neighbours(client, task.id, nodes)),
         )
-        async with aclosing(pull) as progress:
-            async for _ in progress:
-                continue
+        await finish_pull(pull)
 
     async def fetch_archive(self, task: Task) -> None:
         """Load the task's image from the first manager that has it; do nothing if none has."""
@@ -199,13 +197,20 @@ class SharedImages:
         return descriptor, frozenset(self.images.tops.walk([top]))
 
 
-class _Neighbours:
-    """The nodes to ask, as a resolver sees registries."""
+async def finish_pull(pull: AsyncGenerator[object, None]) -> None:
+    """Run a pull to its end, dropping its progress messages."""
+    async with aclosing(pull) as progress:
+        async for _ in progress:
+            continue
 
-    def __init__(self, client: PeerClient, task_id: str, nodes: Sequence[Source]) -> None:
-        self._client = client
-        self._task_id = task_id
-        self._nodes = nodes
+
+@dataclass(frozen=True, slots=True)
+class _Neighbours:
+    """The nodes to ask for an image, in the form of a resolver's registries."""
+
+    client: PeerClient
+    task_id: str
+    nodes: Sequence[Source]
 
     async def repositories(
         self,
@@ -215,10 +220,10 @@ class _Neighbours:
         actions: str,
         without: Collection[str] = (),
     ) -> AsyncIterator[Repository]:
-        for node in self._nodes:
+        for node in self.nodes:
             endpoint = Endpoint(f"https://{node.addr}", node.addr, mirror=True)
             if endpoint.base not in without:
-                yield _Neighbour(self._client, self._task_id, node, endpoint, reference.path)
+                yield _Neighbour(self.client, self.task_id, node, endpoint, reference.path)
 
 
 class _Neighbour(Repository):

@@ -28,7 +28,7 @@ from sampan.lib.tasks import TaskGroup
 from sampan.swarm.agent.agent import Agent
 from sampan.swarm.agent.link import Link
 from sampan.swarm.agent.local import TaskFolder, TaskRecords
-from sampan.swarm.agent.peer_link import PeerManagers
+from sampan.swarm.agent.peer_link import LocalLink, PeerManagers
 from sampan.swarm.agent.reports import Reports
 from sampan.swarm.agent.worker import Worker
 from sampan.swarm.attachments import ATTACH, Attachments
@@ -36,7 +36,6 @@ from sampan.swarm.components import components
 from sampan.swarm.control.happenings import happening
 from sampan.swarm.dispatcher.dispatcher import Dispatcher
 from sampan.swarm.dispatcher.liveness import Claimant, Liveness
-from sampan.swarm.dispatcher.local_link import LocalLink
 from sampan.swarm.dispatcher.logs import LogBroker, TaskLogs
 from sampan.swarm.dispatcher.routes import OtherManager, make_dispatcher_routes
 from sampan.swarm.etcd.external import ExternalEtcd

@@ -14,10 +14,9 @@ first, so all of it can be done again after a crash.
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
-from contextlib import aclosing
 
 from sampan.daemon.containers import Lifecycle
-from sampan.daemon.image_sharing import SharedImages
+from sampan.daemon.image_sharing import SharedImages, finish_pull
 from sampan.daemon.task_payloads import Payload, PayloadFiles, payloads
 from sampan.daemon.task_renewal import replace_files, stale
 from sampan.daemon.volume_moving import MovingVolumes
@@ -136,9 +135,7 @@ class ContainerController:
             credentials=keychain.from_header(credentials or None),
         )
         try:
-            async with aclosing(pull) as progress:
-                async for _ in progress:
-                    continue
+            await finish_pull(pull)
         except SampanError as error:
             log.warning(
                 fields("task.pull_failed", task=self.task.id, image=image, why=error.message)

@@ -146,7 +146,7 @@ class NetworkStates:
             node = self._tables.find(Node, task.node_id)
             address = _address_in(task.networks, network.id)
             if node and node.data_path_addr and address:
-                six = _address6_in(task.networks, network.id)
+                six = _address_in(task.networks, network.id, ipv6=True)
                 yield OverlayPeer(address=address, vtep=node.data_path_addr, address6=six)
         for _, node in (
             sorted(self._index.users.get(network.id, {}).items()) if network.ingress else ()
@@ -169,7 +169,7 @@ class NetworkStates:
                 if self._leads_to(task):
                     address = _address_in(task.networks, network.id)
                     backends.setdefault(task.service_id, []).extend(filter(None, [address]))
-                    six = _address6_in(task.networks, network.id)
+                    six = _address_in(task.networks, network.id, ipv6=True)
                     backends6.setdefault(task.service_id, []).extend(filter(None, [six]))
         for service in self._index.services.get(network.id, {}).values():
             names[service.id] = service.spec.Name
@@ -192,7 +192,7 @@ class NetworkStates:
                 continue
             names = (task.name,) if task.service_id else _aliases_in(task.networks, network_id)
             if names:
-                six = _address6_in(task.networks, network_id)
+                six = _address_in(task.networks, network_id, ipv6=True)
                 yield OverlayName(names=names, address=address, address6=six)
 
     def _leads_to(self, task: Task) -> bool:
@@ -251,18 +251,10 @@ def _bare(address: str) -> str:
     return address.partition("/")[0]
 
 
-def _address_in(places: tuple[Attachment, ...], network_id: str) -> str:
-    """The IPv4 address."""
+def _address_in(places: tuple[Attachment, ...], network_id: str, *, ipv6: bool = False) -> str:
     for place in places:
         if place.network_id == network_id:
-            return next((_bare(text) for text in place.addresses if ":" not in text), "")
-    return ""
-
-
-def _address6_in(places: tuple[Attachment, ...], network_id: str) -> str:
-    for place in places:
-        if place.network_id == network_id:
-            return next((_bare(text) for text in place.addresses if ":" in text), "")
+            return next((_bare(text) for text in place.addresses if (":" in text) == ipv6), "")
     return ""
 
 

@@ -9,8 +9,7 @@ from integration.swarm.external import ExternalLab, plain_etcd
 from integration.swarm.membership import Lab, until
 from integration.swarm.test_external_etcd import etcdctl, leads, run
 from sampan.swarm.etcd import process, upkeep
-from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, encoded
-from sampan.swarm.etcd.login import Login
+from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, Login, encoded
 from sampan.swarm.etcd.upkeep import KEPT_FOR_OTHERS_S, KEPT_S, Upkeep
 from sampan.swarm.model import Config
 from sampan.swarm.store.etcd import WriteRefused

@@ -11,20 +11,21 @@ session that worked. A manager that says goodbye is left without a pause.
 import asyncio
 import logging
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
-from typing import Any
+
+from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.clock import NANOS, Clock
 from sampan.lib.log import fields
-from sampan.swarm.agent.arrivals import take_in
 from sampan.swarm.agent.executor import Executor
 from sampan.swarm.agent.link import Link, Managers
 from sampan.swarm.agent.log_sending import LogSending
 from sampan.swarm.agent.reports import Reports
 from sampan.swarm.agent.worker import Worker
+from sampan.swarm.concurrency import cancel_all, run_until_first
 from sampan.swarm.messages import (
     Assigned,
     Barrier,
@@ -125,7 +126,7 @@ class Agent:
             logs = LogSending(self._executor, self._worker, link, welcome.session)
             self._worker.farewells.meet(link, welcome.session)
             try:
-                await _first_of(
+                await run_until_first(
                     self._listen(messages, logs, partial(link.passed, welcome.session)),
                     self._beat(link, welcome),
                     self._report(link, welcome.session),
@@ -178,14 +179,40 @@ class Agent:
             self._reports.confirm(batch)
 
 
-async def _first_of(*works: Coroutine[Any, Any, None]) -> None:
-    """Until the first ends; the others are cancelled and have ended when this returns."""
-    tasks = [asyncio.ensure_future(work) for work in works]
+def add_message(waiting: list[Down], message: Down) -> None:
+    """The networks of the newest go first: tasks of earlier ones may begin in them."""
+    if isinstance(message, Assigned) and message.networks is not None:
+        for index, earlier in enumerate(waiting):
+            if isinstance(earlier, Assigned):
+                networks, message = message.networks, replace(message, networks=None)
+                waiting[index] = replace(earlier, networks=networks)
+                break
+    waiting.append(message)
+
+
+async def take_in(messages: AsyncIterator[Down]) -> AsyncGenerator[Down, None]:
+    """The same messages, less what is outdated. Ends, or fails, as `messages` does."""
+    waiting: list[Down] = []
+    news = asyncio.Event()
+
+    async def read() -> None:
+        try:
+            async for message in messages:
+                add_message(waiting, message)
+                news.set()
+        finally:
+            news.set()
+
+    reader = asyncio.create_task(read(), name="messages of the manager")
     try:
-        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        for each in done:
-            each.result()
+        while True:
+            await news.wait()
+            if waiting:
+                yield waiting.pop(0)
+            elif reader.done():
+                reader.result()
+                return
+            else:
+                news.clear()
     finally:
-        for each in tasks:
-            each.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all([reader])

@@ -16,7 +16,6 @@ import msgspec
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.workers import Workers
 from sampan.swarm.model import Task, TaskStatus
-from sampan.swarm.states import TaskState
 
 
 class TaskRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -69,8 +68,3 @@ class TaskRecords:
 
     async def forget(self, task_id: str) -> None:
         await self._workers.run(self._documents.remove, task_id)
-
-
-def worth_keeping(state: TaskState) -> bool:
-    """Whether a change of the observed state is written down."""
-    return state >= TaskState.RUNNING

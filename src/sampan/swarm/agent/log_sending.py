@@ -16,6 +16,7 @@ from sampan.lib.log import fields
 from sampan.swarm.agent.executor import Executor
 from sampan.swarm.agent.link import Link
 from sampan.swarm.agent.worker import Worker
+from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.log_order import merge_by_time
 from sampan.swarm.messages import LogLine, LogLines, LogsWanted
 from sampan.swarm.model import Task
@@ -48,10 +49,7 @@ class LogSending:
             work.cancel()
 
     async def close(self) -> None:
-        works = list(self._running.values())
-        for each in works:
-            each.cancel()
-        await asyncio.gather(*works, return_exceptions=True)
+        await cancel_all(self._running.values())
 
     async def _serve(self, wanted: LogsWanted) -> None:
         known = self._worker.tasks
@@ -64,9 +62,7 @@ class LogSending:
         except SampanError as error:
             log.info(fields("logs.not_sent", subscription=wanted.subscription, why=error.message))
         finally:
-            for each in readers:
-                each.cancel()
-            await asyncio.gather(*readers, return_exceptions=True)
+            await cancel_all(readers)
 
     async def _read(self, tasks: Sequence[Task], wanted: LogsWanted, lines: Batches) -> None:
         """Lines, errors as text, None at the end."""

@@ -4,14 +4,15 @@ A manager that says nothing for a while is as good as gone: it keeps the stream 
 """
 
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 
 import msgspec
 
 from sampan.lib.clock import NANOS
 from sampan.swarm.agent.link import Link
 from sampan.swarm.dispatcher import routes
-from sampan.swarm.dispatcher.dispatcher import PERIOD_NS
+from sampan.swarm.dispatcher.dispatcher import PERIOD_NS, Dispatcher
+from sampan.swarm.dispatcher.logs import LogBroker
 from sampan.swarm.dispatcher.sessions import KEEPALIVE_NS
 from sampan.swarm.messages import DOWN, Down, Hello, LogLines, Report, Welcome
 from sampan.swarm.peer.client import Managers as Addresses
@@ -114,3 +115,38 @@ class PeerManagers:
     def learn(self, addresses: Sequence[str]) -> None:
         if set(addresses) != set(self._addresses.addresses):
             self._addresses.replace(addresses)
+
+
+class LocalLink:
+    """See agent.link.Link."""
+
+    def __init__(self, dispatcher: Dispatcher, broker: LogBroker, node_id: str, addr: str) -> None:
+        self._dispatcher = dispatcher
+        self._broker = broker
+        self._node_id = node_id
+        self._addr = addr  # the node's own, without port: its status shows it
+
+    @property
+    def address(self) -> str:
+        return "local"
+
+    @asynccontextmanager
+    async def session(self, hello: Hello) -> AsyncIterator[AsyncIterator[Down]]:
+        stream = self._dispatcher.session(self._node_id, hello, self._addr)
+        async with aclosing(stream) as messages:
+            yield messages
+
+    async def beat(self, session: str) -> int:
+        return await self._dispatcher.beat(self._node_id, session)
+
+    async def passed(self, session: str, number: int) -> None:
+        self._dispatcher.passed(self._node_id, session, number)
+
+    async def settled(self, session: str, revision: int) -> None:
+        await self._dispatcher.settled(self._node_id, session, revision)
+
+    async def report(self, session: str, reports: Sequence[Report]) -> None:
+        await self._dispatcher.report(self._node_id, session, reports)
+
+    async def logs(self, session: str, lines: LogLines) -> bool:
+        return await self._broker.take(lines)

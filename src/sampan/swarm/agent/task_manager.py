@@ -14,6 +14,7 @@ from sampan.lib.log import fields
 from sampan.swarm.agent import advance
 from sampan.swarm.agent.advance import Step
 from sampan.swarm.agent.executor import Controller, Observed, Used
+from sampan.swarm.concurrency import run_until_first
 from sampan.swarm.model import Task, TaskStatus
 from sampan.swarm.states import TaskState, has_ended
 
@@ -73,7 +74,7 @@ class TaskManager:
             elif await self._take(step):
                 pause_ns = FIRST_PAUSE_NS
             else:
-                await self._pause(pause_ns)
+                await run_until_first(self._clock.sleep(pause_ns), self._news.wait())
                 pause_ns = min(pause_ns * 2, LONGEST_PAUSE_NS)
 
     async def remove(self) -> None:
@@ -129,19 +130,8 @@ class TaskManager:
                 return await self._unless_over(self._controller.wait)
 
     async def _unless_over(self, action: Callable[[], Awaitable[None]]) -> bool:
-        """False when the wish that the task be over came first; `action` has ended then."""
-        doing = asyncio.ensure_future(action())
-        over = asyncio.ensure_future(self._over.wait())
-        try:
-            await asyncio.wait({doing, over}, return_when=asyncio.FIRST_COMPLETED)
-            if doing.done():
-                await doing
-                return True
-            return False
-        finally:
-            doing.cancel()
-            over.cancel()
-            await asyncio.gather(doing, over, return_exceptions=True)
+        """Run `action`; cancel it and return False if the task is told to stop first."""
+        return await run_until_first(action(), self._over.wait()) == 0
 
     async def _observe(self) -> Observed:
         try:
@@ -165,19 +155,6 @@ class TaskManager:
             )
         self.status = status
         await self._tell(self.task, status)
-
-    async def _pause(self, pause_ns: int) -> None:
-        """Or until there is news."""
-        waits = [
-            asyncio.ensure_future(self._clock.sleep(pause_ns)),
-            asyncio.ensure_future(self._news.wait()),
-        ]
-        try:
-            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for each in waits:
-                each.cancel()
-            await asyncio.gather(*waits, return_exceptions=True)
 
     def _note_wish(self) -> None:
         if advance.is_over(self.desired):

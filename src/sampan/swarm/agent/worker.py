@@ -22,10 +22,11 @@ from sampan.lib.log import fields
 from sampan.swarm.agent.dependencies import Dependencies, files_of
 from sampan.swarm.agent.executor import Executor
 from sampan.swarm.agent.farewells import Farewells
-from sampan.swarm.agent.local import TaskRecord, TaskRecords, worth_keeping
+from sampan.swarm.agent.local import TaskRecord, TaskRecords
 from sampan.swarm.agent.metering import Metering
 from sampan.swarm.agent.reports import Reports
 from sampan.swarm.agent.task_manager import FIRST_PAUSE_NS, LONGEST_PAUSE_NS, TaskManager
+from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.messages import Assigned
 from sampan.swarm.model import Task, TaskStatus
 from sampan.swarm.states import TaskState, has_ended, may_become
@@ -64,10 +65,7 @@ class Worker:
         self._beside.add(asyncio.create_task(metering.run(), name="metering"))
 
     async def close(self) -> None:
-        work = [*self._running.values(), *self._removals.values(), *self._beside]
-        for each in work:
-            each.cancel()
-        await asyncio.gather(*work, return_exceptions=True)
+        await cancel_all([*self._running.values(), *self._removals.values(), *self._beside])
 
     async def apply(self, assigned: Assigned) -> None:
         if assigned.networks is not None:
@@ -144,7 +142,7 @@ class Worker:
         self._running[task.id] = asyncio.create_task(manager.run(), name=f"task {task.name}")
 
     async def _tell(self, task: Task, status: TaskStatus) -> None:
-        if worth_keeping(status.state):
+        if status.state >= TaskState.RUNNING:  # earlier steps are done again after a restart
             await self._save(task, status)
         self._reports.add(task.id, status)
 

@@ -19,6 +19,7 @@ from sampan.swarm.orchestrator.policies import (
     networks_of,
     ports_of,
     protocol_of,
+    publishes,
 )
 from sampan.wire.services import NetworkAttachmentConfig, PortConfig
 
@@ -97,7 +98,7 @@ def task_networks(
     """Its places, with new addresses. Raises Waits."""
     asked = task.spec.Networks or (networks_of(service.spec) if service else [])
     places = [_resolve(each, networks) for each in asked]
-    if service is not None and _publishes(service):
+    if service is not None and publishes(service.spec):
         places.insert(0, (NetworkAttachmentConfig(), _ingress(networks)))
     return tuple(_attach(task, each, network, addresses) for each, network in places)
 
@@ -124,7 +125,7 @@ def _give_both(task: Task, network: Network, addresses: Addresses) -> tuple[str,
 
 def _overlays(service: Service, networks: Networks) -> list[Network]:
     """In which the service has addresses: ingress first."""
-    found = [_ingress(networks)] if _publishes(service) else []
+    found = [_ingress(networks)] if publishes(service.spec) else []
     for _, network in (_resolve(each, networks) for each in networks_of(service.spec)):
         if network is not None and _is_overlay(network):
             found.append(network)
@@ -149,10 +150,6 @@ def _ingress(networks: Networks) -> Network:
     if network is None or not subnets.is_allocated(network):
         raise Waits(subnets.INGRESS_NAME)
     return network
-
-
-def _publishes(service: Service) -> bool:
-    return any(is_ingress(port) for port in ports_of(service.spec))
 
 
 def _is_overlay(network: Network) -> bool:

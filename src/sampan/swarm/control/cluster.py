@@ -5,6 +5,7 @@ from typing import Protocol
 from msgspec.structs import asdict
 
 from sampan.errors import Internal
+from sampan.lib.dataclass import dataclass
 from sampan.swarm import tokens
 from sampan.swarm.control import views
 from sampan.swarm.control.cluster_spec import merged
@@ -21,18 +22,19 @@ class ClusterMissing(Internal):
         super().__init__("this swarm's own record isn't there yet; try again")
 
 
+@dataclass(frozen=True, slots=True)
+class Rotations:
+    """The secrets that an update of the swarm replaces."""
+
+    worker_token: bool = False
+    manager_token: bool = False
+    unlock_key: bool = False
+
+
 class ClusterSettings(Protocol):
     """Who carries changes of the swarm's settings out: tokens, keys, the rotation of the CA."""
 
-    async def update(
-        self,
-        spec: SwarmSpec,
-        version: int,
-        *,
-        rotate_worker_token: bool = False,
-        rotate_manager_token: bool = False,
-        rotate_unlock_key: bool = False,
-    ) -> None:
+    async def update(self, spec: SwarmSpec, version: int, rotations: Rotations) -> None:
         """Raises OutOfDate, InvalidArgument."""
         ...
 
@@ -45,10 +47,9 @@ class Clusters:
         self._settings = settings
 
     def _get(self) -> Cluster:
-        found = self._store.tables.all(Cluster)
-        if not found:
+        if (found := self._store.tables.cluster) is None:
             raise ClusterMissing
-        return found[0]
+        return found
 
     def info(self) -> ClusterInfo:
         return views.cluster_view(self._get())
@@ -81,12 +82,7 @@ class Clusters:
         wanted = merged(spec, cluster.spec)
         check_version(cluster, version)
         try:
-            await self._settings.update(
-                wanted,
-                version,
-                rotate_worker_token=rotate_worker_token,
-                rotate_manager_token=rotate_manager_token,
-                rotate_unlock_key=rotate_unlock_key,
-            )
+            rotations = Rotations(rotate_worker_token, rotate_manager_token, rotate_unlock_key)
+            await self._settings.update(wanted, version, rotations)
         except OutOfDate as error:
             raise OutOfSequence from error

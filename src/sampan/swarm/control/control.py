@@ -4,14 +4,16 @@ from collections.abc import Callable
 
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.control.cluster import Clusters, ClusterSettings
-from sampan.swarm.control.configs import Configs
+from sampan.swarm.control.files import Files, make_configs, make_secrets
 from sampan.swarm.control.logs import Logs, LogSource
 from sampan.swarm.control.networks import SwarmNetworks
 from sampan.swarm.control.nodes import Managers, Nodes
-from sampan.swarm.control.secrets import Secrets
 from sampan.swarm.control.services import Services
 from sampan.swarm.control.tasks import Tasks
+from sampan.swarm.model import Config, Secret
 from sampan.swarm.store.interface import Store
+from sampan.wire.swarm import ConfigSpec, SecretSpec
+from sampan.wire.swarm_views import ConfigView, SecretView
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,8 +24,8 @@ class Control:
     nodes: Nodes
     services: Services
     tasks: Tasks
-    secrets: Secrets
-    configs: Configs
+    secrets: Files[Secret, SecretSpec, SecretView]
+    configs: Files[Config, ConfigSpec, ConfigView]
     networks: SwarmNetworks
     logs: Logs
 
@@ -42,8 +44,8 @@ def make_control(
         nodes=Nodes(store, managers),
         services=Services(store, random_name=random_name),
         tasks=Tasks(store),
-        secrets=Secrets(store),
-        configs=Configs(store),
+        secrets=make_secrets(store),
+        configs=make_configs(store),
         networks=SwarmNetworks(store),
         logs=Logs(store, logs),
     )

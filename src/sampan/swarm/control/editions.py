@@ -7,6 +7,8 @@ ON_UPDATE. Who asks neither for new content nor has the label is refused as by D
 """
 
 import asyncio
+import base64
+import binascii
 from collections.abc import Iterator, Sequence
 from typing import TypeVar
 
@@ -16,7 +18,6 @@ from sampan.errors import InvalidArgument
 from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
 from sampan.runtime.signals import parse_signal
-from sampan.swarm.control import payloads
 from sampan.swarm.control.lookup import moment, write
 from sampan.swarm.control.refusals import FailedPrecondition, OutOfSequence, Refused
 from sampan.swarm.model import Config, Edition, Secret, Service
@@ -94,7 +95,7 @@ async def update(
     if not data:
         await write(store, Update(item))
         return
-    payloads.check_content(data, item.KIND, limit)
+    check_content(data, item.KIND, limit)
     reaction = _reaction(item, asked)
     await _commit(store, with_content(item, data, gotime.now_ns(), reaction), reaction)
 
@@ -193,3 +194,13 @@ def editions_view(item: Secret | Config) -> list[EditionView] | None:
         EditionView(Number=each.number, CreatedAt=moment(each.since_ns))
         for each in (present, *item.earlier)
     ]
+
+
+def check_content(content: str, kind: str, limit: int) -> None:
+    """`content` is base64. Raises Refused for too little or too much."""
+    try:
+        size = len(base64.b64decode(content, validate=True))
+    except (binascii.Error, ValueError) as error:
+        raise InvalidArgument("illegal base64 data at input byte 0") from error
+    if not 0 < size < limit:
+        raise Refused(f"{kind} data must be larger than 0 and less than {limit} bytes")

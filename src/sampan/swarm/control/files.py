@@ -1,48 +1,54 @@
 """What the API does with secrets and configs alike: files for the containers of services."""
 
+import re
 from collections.abc import Callable, Sequence
 from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
-from sampan.swarm.control import editions, payloads
+from sampan.swarm.control import editions
 from sampan.swarm.control.editions import Asked, Item
-from sampan.swarm.control.lookup import check_version, find, remove, write
-from sampan.swarm.control.refusals import Taken
-from sampan.swarm.model import Service
+from sampan.swarm.control.lookup import begins, check_version, describe_object, find, remove, write
+from sampan.swarm.control.refusals import Failed, Refused, Taken
+from sampan.swarm.model import Config, Secret, Service, new_id
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.filters import Filters
 from sampan.wire.swarm import ConfigSpec, SecretSpec
-from sampan.wire.swarm_views import Created
+from sampan.wire.swarm_views import ConfigView, Created, SecretView
 
 Spec = TypeVar("Spec", SecretSpec, ConfigSpec)
 View = TypeVar("View")
+_NAME = re.compile(r"[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?")
+LONGEST_NAME = 64
+LIMIT_BYTES = {"secret": 512_000, "config": 1_024_000}  # the first size too large, as in swarmkit
+FILTERS = ("id", "name", "names", "label")
 
 
 class Files(Generic[Item, Spec, View]):
-    """`limit_bytes` is the first size that is too much."""
+    """The API's operations on secrets, or on configs."""
 
     def __init__(
         self,
         store: Store,
         kind: type[Item],
-        *,
-        limit_bytes: int,
         make: Callable[[Spec], Item],
         view: Callable[[Item], View],
     ) -> None:
         self._store = store
         self._kind: type[Item] = kind
-        self._limit_bytes = limit_bytes
+        self._limit_bytes = LIMIT_BYTES[kind.KIND]
         self._make: Callable[[Spec], Item] = make
         self._view: Callable[[Item], View] = view
 
     def list(self, filters: Filters) -> Sequence[View]:
-        filters.check_keys(payloads.FILTERS)
+        filters.check_keys(FILTERS)
         return [
             self._view(item)
             for item in sorted(self._store.tables.all(self._kind), key=lambda each: each.id)
-            if payloads.matches(filters, item.id, item.spec.Name, item.spec.Labels or {})
+            if begins(filters, "id", item.id)
+            and begins(filters, "name", item.spec.Name)
+            and filters.match_exact("names", item.spec.Name)
+            and filters.match_labels(item.spec.Labels or {})
         ]
 
     def inspect(self, text: str) -> View:
@@ -51,8 +57,10 @@ class Files(Generic[Item, Spec, View]):
     async def create(self, spec: Spec) -> Created:
         """Raises Refused, Taken."""
         word = self._kind.KIND
-        payloads.check_name(spec.Name)
-        payloads.check_content(spec.Data, word, self._limit_bytes)
+        check_name(spec.Name)
+        if isinstance(spec, SecretSpec) and spec.Driver is not None:
+            raise Failed(f'plugin "{spec.Driver.Name}" not found')
+        editions.check_content(spec.Data, word, self._limit_bytes)
         if self._store.tables.find_named(self._kind, spec.Name) is not None:
             raise Taken(f"{word} {spec.Name} already exists")
         item = self._make(replace(spec, Labels=spec.Labels or {}))
@@ -71,8 +79,44 @@ class Files(Generic[Item, Spec, View]):
         """Raises Refused while a service uses it."""
         item = self._find(text)
         users = [each for each in self._store.tables.all(Service) if editions.uses(each, item.id)]
-        payloads.check_unused(item.KIND, item.spec.Name, users)
+        if names := sorted(service.spec.Name for service in users):
+            raise Refused(
+                f"{item.KIND} '{item.spec.Name}' is in use by the following "
+                f"service{'s' if len(names) > 1 else ''}: {', '.join(names)}"
+            )
         await remove(self._store, item)
 
     def _find(self, text: str) -> Item:
         return find(self._store.tables, self._kind, text)
+
+
+def check_name(name: str) -> None:
+    if not name:
+        raise Refused("name must be provided")
+    if len(name) > LONGEST_NAME or _NAME.fullmatch(name) is None:
+        raise Refused(
+            "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, "
+            "and the start and end character must be [a-zA-Z0-9]"
+        )
+
+
+def make_secrets(store: Store) -> Files[Secret, SecretSpec, SecretView]:
+    return Files(store, Secret, lambda spec: Secret(id=new_id(), spec=spec), _view_secret)
+
+
+def make_configs(store: Store) -> Files[Config, ConfigSpec, ConfigView]:
+    return Files(store, Config, lambda spec: Config(id=new_id(), spec=spec), _view_config)
+
+
+def _view_secret(secret: Secret) -> SecretView:
+    return SecretView(
+        **describe_object(secret),
+        Spec=replace(secret.spec, Data=""),
+        Editions=editions.editions_view(secret),
+    )
+
+
+def _view_config(config: Config) -> ConfigView:
+    return ConfigView(
+        **describe_object(config), Spec=config.spec, Editions=editions.editions_view(config)
+    )

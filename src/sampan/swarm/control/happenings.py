@@ -56,7 +56,7 @@ def _changes(item: Object, old: Object) -> dict[str, str]:
         pairs = {
             "image": (_image(old), _image(item)),
             "replicas": (_replicas(old), _replicas(item)),
-            "updatestate": (_update_state(old), _update_state(item)),
+            "updatestate": (old.update_state, item.update_state),
         }
     found: dict[str, str] = {}
     for key, (before, after) in pairs.items():
@@ -73,7 +73,3 @@ def _image(service: Service) -> str:
 def _replicas(service: Service) -> str:
     replicated = service.spec.Mode.Replicated
     return "" if replicated is None else str(replicated.Replicas)
-
-
-def _update_state(service: Service) -> str:
-    return service.update_status.state if service.update_status is not None else ""

@@ -6,7 +6,7 @@ name here is its hostname, which several nodes may share.
 
 import asyncio
 from collections.abc import Sequence
-from typing import TypeVar
+from typing import TypedDict, TypeVar
 
 from sampan.lib import gotime
 from sampan.swarm.control.refusals import Ambiguous, NoSuch, OutOfSequence, Taken
@@ -20,6 +20,7 @@ from sampan.swarm.store.interface import (
     Store,
 )
 from sampan.swarm.store.tables import Tables
+from sampan.wire.filters import Filters
 from sampan.wire.swarm import ObjectVersion
 
 Item = TypeVar("Item", bound=Object)
@@ -83,3 +84,23 @@ def index_of(version: int) -> ObjectVersion:
 
 def moment(time_ns: int) -> str:
     return gotime.format_ns(time_ns)
+
+
+def begins(filters: Filters, key: str, value: str) -> bool:
+    """Whether a value of the filter is the beginning; true when it isn't filtered on."""
+    return key not in filters or any(value.startswith(each) for each in filters.get(key))
+
+
+class ObjectHead(TypedDict):
+    ID: str
+    Version: ObjectVersion
+    CreatedAt: str
+    UpdatedAt: str
+
+
+def describe_object(item: Object) -> ObjectHead:
+    """Return the members that the API's views of all objects begin with."""
+    created, updated = moment(item.created_ns), moment(item.updated_ns)
+    return ObjectHead(
+        ID=item.id, Version=index_of(item.version), CreatedAt=created, UpdatedAt=updated
+    )

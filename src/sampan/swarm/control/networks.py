@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from sampan.errors import AlreadyExists, InvalidArgument, Unsupported
 from sampan.network.model import OPTION_ENABLE_IPV6
 from sampan.network.options import parse_truth
-from sampan.swarm.allocator.crowding import warn_of_crowded
+from sampan.swarm.allocator.addresses import warn_of_crowded
 from sampan.swarm.allocator.subnets import allocated
 from sampan.swarm.control import network_details, views
 from sampan.swarm.control.lookup import find, moment, remove, write
@@ -20,11 +20,11 @@ from sampan.swarm.control.refusals import FailedPrecondition, Refused, Taken
 from sampan.swarm.control.spec_check import check_name
 from sampan.swarm.model import Network, Node, Service, Task, new_id
 from sampan.swarm.networkmap import is_encrypted
+from sampan.swarm.orchestrator.policies import networks_of, publishes
 from sampan.swarm.states import has_ended
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.filters import Filters
 from sampan.wire.networks import IPAMView, NetworkContainer, NetworkCreate, NetworkView
-from sampan.wire.services import NetworkAttachmentConfig
 
 DRIVER = "overlay"
 VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
@@ -91,11 +91,11 @@ class SwarmNetworks:
         """Raises FailedPrecondition while services or containers are in it."""
         tables = self._store.tables
         for service in tables.all(Service):
-            if network.ingress and _publishes(service):
+            if network.ingress and publishes(service.spec):
                 raise FailedPrecondition(
                     f"ingress network cannot be removed because service {service.id} depends on it"
                 )
-            if any(each.Target == network.id for each in _networks_of(service)):
+            if any(each.Target == network.id for each in networks_of(service.spec)):
                 raise FailedPrecondition(f"network {network.id} is in use by service {service.id}")
         for task in tables.all(Task):
             is_attachment = task.spec.NetworkAttachmentSpec is not None
@@ -190,16 +190,6 @@ def _check_pools(ipam: IPAMView | None) -> None:
             ip_network(config.Subnet, strict=False)
         except ValueError as error:
             raise Refused(f"ipam configuration: invalid subnet {config.Subnet}") from error
-
-
-def _networks_of(service: Service) -> list[NetworkAttachmentConfig]:
-    return list(service.spec.TaskTemplate.Networks or service.spec.Networks or ())
-
-
-def _publishes(service: Service) -> bool:
-    endpoint = service.spec.EndpointSpec
-    ports = endpoint.Ports if endpoint is not None else None
-    return any(port.PublishMode == "ingress" for port in ports or ())
 
 
 def _is_in(task: Task, network: Network) -> bool:

@@ -13,8 +13,7 @@ from msgspec.structs import replace
 from sampan.errors import Internal, InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.control import views
-from sampan.swarm.control.lookup import find, remove
-from sampan.swarm.control.payloads import begins
+from sampan.swarm.control.lookup import begins, find, remove
 from sampan.swarm.control.refusals import FailedPrecondition, OutOfSequence
 from sampan.swarm.model import Node
 from sampan.swarm.states import NodeState

@@ -12,6 +12,7 @@ from sampan.errors import Internal, NotFound
 from sampan.swarm.control.lookup import find
 from sampan.swarm.control.refusals import FailedPrecondition, NoSuch, Refused
 from sampan.swarm.model import Config, Network, Secret, Service
+from sampan.swarm.orchestrator.policies import ports_of, publishes
 from sampan.swarm.store.tables import Tables
 from sampan.wire.services import (
     NetworkAttachmentConfig,
@@ -52,12 +53,9 @@ def check_references(tables: Tables, spec: ServiceSpec, *, service_id: str = "")
     """`service_id`: whose own ports don't count."""
     if spec.TaskTemplate.ContainerSpec is not None:
         _check_files(tables, spec.TaskTemplate.ContainerSpec)
-    ports = spec.EndpointSpec.Ports if spec.EndpointSpec is not None else None
-    if ports:
+    if ports := ports_of(spec):
         _check_ports(tables, ports, service_id)
-    if any(port.PublishMode == "ingress" for port in ports or ()) and not any(
-        network.ingress for network in tables.all(Network)
-    ):
+    if publishes(spec) and not any(network.ingress for network in tables.all(Network)):
         raise FailedPrecondition("service needs ingress network, but no ingress network is present")
 
 
@@ -110,7 +108,11 @@ def _check_ports(tables: Tables, ports: Iterable[PortConfig], service_id: str) -
     for service in tables.all(Service):
         if service.id == service_id:
             continue
-        for port in _ports_of(service):
+        # ports that were given stay taken until an update is through
+        for port in (
+            *ports_of(service.spec),
+            *(service.endpoint.ports if service.endpoint else ()),
+        ):
             mode = wanted.get((port.Protocol, port.PublishedPort))
             if mode is None or (mode == port.PublishMode == "host"):
                 continue
@@ -119,11 +121,3 @@ def _check_ports(tables: Tables, ports: Iterable[PortConfig], service_id: str) -
                 f"port '{port.PublishedPort}' is already in use by service "
                 f"'{service.spec.Name}' ({service.id}) as {article} port"
             )
-
-
-def _ports_of(service: Service) -> list[PortConfig]:
-    """Those asked for and those given; the latter stay taken until an update is through."""
-    ports = list(service.spec.EndpointSpec.Ports or ()) if service.spec.EndpointSpec else []
-    if service.endpoint is not None:
-        ports += service.endpoint.ports
-    return [port for port in ports if port.PublishedPort]

@@ -16,23 +16,36 @@ from sampan.errors import Internal
 from sampan.lib import gotime
 from sampan.lib.dataclass import KW_ONLY, dataclass
 from sampan.swarm.control import views
-from sampan.swarm.control.job_runs import new_job, updated_job
-from sampan.swarm.control.lookup import find, remove, write
-from sampan.swarm.control.payloads import begins
+from sampan.swarm.control.lookup import begins, find, remove, write
 from sampan.swarm.control.references import check_references, resolve
 from sampan.swarm.control.refusals import FailedPrecondition, NotAllowed, OutOfSequence, Taken
-from sampan.swarm.control.service_status import statuses
 from sampan.swarm.control.spec_check import check
 from sampan.swarm.control.spec_defaults import with_defaults
 from sampan.swarm.control.spec_form import formed
-from sampan.swarm.model import Service, UpdateStatus, new_id
+from sampan.swarm.model import JobStatus, Service, Task, UpdateStatus, new_id
 from sampan.swarm.orchestrator.balance import moves
+from sampan.swarm.orchestrator.policies import JOBS, mode_of
 from sampan.swarm.orchestrator.rebalance import find_unsettled, move, targets
+from sampan.swarm.orchestrator.scheduled import next_run
+from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Store, Update
-from sampan.swarm.wishes import check_wishes, list_label_warnings, scaling_of, with_own_count
+from sampan.swarm.store.tables import place_of
+from sampan.swarm.wishes import (
+    check_wishes,
+    list_label_warnings,
+    scaling_of,
+    schedule_text,
+    with_own_count,
+)
 from sampan.wire.filters import Filters
-from sampan.wire.services import ServiceMode, ServiceSpec
-from sampan.wire.swarm_views import Rebalanced, ServiceCreated, ServiceUpdated, ServiceView
+from sampan.wire.services import ServiceSpec
+from sampan.wire.swarm_views import (
+    Rebalanced,
+    ServiceCreated,
+    ServiceStatusView,
+    ServiceUpdated,
+    ServiceView,
+)
 
 FILTERS = ("id", "name", "label", "mode", "runtime")
 PREVIOUS = "previous"
@@ -59,8 +72,10 @@ class Services:
         found = [views.service_view(service) for service in chosen]
         if not status:
             return found
-        counts = statuses(tables, chosen)
-        return [replace(each, ServiceStatus=counts[each.ID]) for each in found]
+        return [
+            replace(view, ServiceStatus=_count_tasks(service, tables.tasks_of(service.id)))
+            for view, service in zip(found, chosen, strict=True)
+        ]
 
     def inspect(self, text: str, *, insert_defaults: bool = False) -> ServiceView:
         view = views.service_view(find(self.store.tables, Service, text))
@@ -83,7 +98,7 @@ class Services:
             spec=spec,
             spec_version=tables.revision,
             registry_auth=registry_auth,
-            job=new_job(spec, self.clock()) if _is_job(spec.Mode) else None,
+            job=_start_job(spec, self.clock()) if mode_of(spec) in JOBS else None,
         )
         await write(self.store, Create(service))
         return ServiceCreated(ID=service.id, Warnings=list_label_warnings(spec) or None)
@@ -154,12 +169,12 @@ class Services:
         check_references(tables, spec, service_id=service.id)
         if spec.Name != service.spec.Name:
             raise NotAllowed("renaming services is not supported")
-        if _kind(spec.Mode) != _kind(service.spec.Mode):
+        if mode_of(spec) != mode_of(service.spec):
             raise NotAllowed("service mode change is not allowed")
         spec = with_own_count(spec, service.spec)
         job = service.job
         if job is not None:
-            job = updated_job(job, service.spec, spec, self.clock())
+            job = _update_job(job, service.spec, spec, self.clock())
         return replace(
             service,
             spec=spec,
@@ -204,27 +219,10 @@ def _is_current(service: Service, version: int) -> bool:
     Others write a service as well (addresses, the state of an update); that takes nothing from a
     client who changes the spec. After a rollback revisions don't tell: only the last will do.
     """
-    status = service.update_status
-    if service.spec_version < service.previous_spec_version or (
-        status is not None and status.state.startswith("rollback")
-    ):
+    is_older = service.spec_version < service.previous_spec_version
+    if is_older or service.update_state.startswith("rollback"):
         return version == service.version
     return service.spec_version < version <= service.version
-
-
-def _is_job(mode: ServiceMode) -> bool:
-    return mode.ReplicatedJob is not None or mode.GlobalJob is not None
-
-
-def _kind(mode: ServiceMode) -> str:
-    """As the `mode` filter has it."""
-    kinds = {
-        "replicated": mode.Replicated,
-        "global": mode.Global,
-        "replicated-job": mode.ReplicatedJob,
-        "global-job": mode.GlobalJob,
-    }
-    return next((name for name, member in kinds.items() if member is not None), "")
 
 
 def _matches(service: Service, filters: Filters) -> bool:
@@ -233,6 +231,47 @@ def _matches(service: Service, filters: Filters) -> bool:
         begins(filters, "id", service.id)
         and begins(filters, "name", spec.Name)
         and filters.match_labels(spec.Labels or {})
-        and filters.match_exact("mode", _kind(spec.Mode))
+        and filters.match_exact("mode", mode_of(spec))
         and filters.match_exact("runtime", spec.TaskTemplate.Runtime or "container")
     )
+
+
+def _start_job(spec: ServiceSpec, now_ns: int) -> JobStatus:
+    if schedule_text(spec)[0]:
+        return JobStatus(considered_ns=now_ns)
+    return JobStatus(last_execution_ns=now_ns)
+
+
+def _update_job(job: JobStatus, old: ServiceSpec, new: ServiceSpec, now_ns: int) -> JobStatus:
+    is_forced = old.TaskTemplate.ForceUpdate != new.TaskTemplate.ForceUpdate
+    if is_forced or not schedule_text(new)[0]:
+        return next_run(job, now_ns)
+    if schedule_text(old) != schedule_text(new):
+        return replace(job, considered_ns=now_ns)
+    return job
+
+
+def _count_tasks(service: Service, tasks: list[Task]) -> ServiceStatusView:
+    mode = service.spec.Mode
+    is_job = mode_of(service.spec) in JOBS
+    iteration = service.job.iteration if service.job is not None else None
+    current = [task for task in tasks if not is_job or task.job_iteration == iteration]
+    running = sum(
+        task.status.state is TaskState.RUNNING and task.desired_state <= TaskState.COMPLETE
+        for task in current
+    )
+    # by place: of a node that was lost and came back there may be a second one
+    done = {place_of(task) for task in current if task.status.state is TaskState.COMPLETE}
+    completed = len(done) if is_job else 0
+    if mode.Replicated is not None:
+        desired = mode.Replicated.Replicas or 0
+    elif mode.ReplicatedJob is not None:
+        desired = mode.ReplicatedJob.MaxConcurrent or 0
+    else:
+        # one for each node that has been given one, and isn't done with it
+        wanted = TaskState.COMPLETE if is_job else TaskState.RUNNING
+        desired = sum(
+            task.desired_state <= wanted and task.status.state is not TaskState.COMPLETE
+            for task in current
+        )
+    return ServiceStatusView(RunningTasks=running, DesiredTasks=desired, CompletedTasks=completed)

@@ -12,12 +12,12 @@ from sampan.swarm.agent.templates import BadTemplate, Expander
 from sampan.swarm.control.refusals import Failed, Refused
 from sampan.swarm.model import Node, Task
 from sampan.swarm.moving import check_moving
+from sampan.swarm.scheduler import constraints
 from sampan.wire.containers import HealthConfig, Mount
 from sampan.wire.services import (
     EndpointChoice,
     GenericResource,
     Limit,
-    PlacementRules,
     ResourceAmounts,
     ResourceRequirements,
     ServiceContainer,
@@ -34,8 +34,6 @@ LEAST_MEMORY_BYTES = 4 << 20
 LEAST_HEALTH_NS = 1_000_000
 LONGEST_NAME = 63
 _NAME = re.compile(r"[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?")
-_CONSTRAINT_KEY = re.compile(r"[a-z_][a-z0-9\-_.]+", re.IGNORECASE)
-_CONSTRAINT_VALUE = re.compile(r"[a-z0-9:\-_\s\.\*\(\)\?\+\[\]\\\^\$\|\/]+", re.IGNORECASE)
 
 
 def check(spec: ServiceSpec) -> None:
@@ -72,7 +70,10 @@ def _check_task(task: TaskSpec) -> None:
     if task.RestartPolicy is not None:
         _check_restart(task.RestartPolicy)
     if task.Placement is not None:
-        _check_placement(task.Placement)
+        try:
+            constraints.parse(task.Placement.Constraints or ())
+        except InvalidArgument as error:
+            raise Failed(error.message) from error
     if task.ContainerSpec is not None:
         _check_container(task.ContainerSpec)
 
@@ -107,23 +108,6 @@ def _check_restart(policy: TaskRestart) -> None:
     for word, value in (("delay", policy.Delay), ("window", policy.Window)):
         if value is not None and value < 0:
             raise Refused(f"TaskSpec: restart-{word} cannot be negative")
-
-
-def _check_placement(placement: PlacementRules) -> None:
-    for constraint in placement.Constraints or ():
-        check_constraint(constraint)
-
-
-def check_constraint(text: str) -> None:
-    """`key == value` or `key != value`. Raises Failed."""
-    operator = next((each for each in ("==", "!=") if each in text), None)
-    if operator is None:
-        raise Failed("constraint expected one operator from ==, !=")
-    key, value = (part.strip() for part in text.split(operator, 1))
-    if _CONSTRAINT_KEY.fullmatch(key) is None:
-        raise Failed(f"key '{key}' is invalid")
-    if _CONSTRAINT_VALUE.fullmatch(value) is None:
-        raise Failed(f"value '{value}' is invalid")
 
 
 def _check_container(container: ServiceContainer) -> None:

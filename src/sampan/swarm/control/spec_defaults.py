@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 
 from sampan.lib.gotime import NANOS
+from sampan.swarm.orchestrator.policies import JOBS, MONITOR_NS, RESTART_DELAY_NS, mode_of
 from sampan.wire.services import (
     DNSSettings,
     EndpointChoice,
@@ -15,13 +16,11 @@ from sampan.wire.services import (
 )
 
 STOP_GRACE_NS = 10 * NANOS
-RESTART_DELAY_NS = 5 * NANOS
-MONITOR_NS = 5 * NANOS
 POLICY = UpdatePolicy(Parallelism=1, FailureAction="pause", Monitor=MONITOR_NS, Order="stop-first")
 
 
 def with_defaults(spec: ServiceSpec) -> ServiceSpec:
-    is_job = spec.Mode.ReplicatedJob is not None or spec.Mode.GlobalJob is not None
+    is_job = mode_of(spec) in JOBS
     return replace(
         spec,
         TaskTemplate=_task(spec.TaskTemplate, is_job=is_job),

@@ -7,9 +7,8 @@ progress display of `service create` and `update` lives from it.
 from collections.abc import Callable, Sequence
 
 from sampan.swarm.control import views
-from sampan.swarm.control.lookup import find
+from sampan.swarm.control.lookup import begins, find
 from sampan.swarm.control.nodes import BadFilter
-from sampan.swarm.control.payloads import begins
 from sampan.swarm.model import Network, Node, Service, Task
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store

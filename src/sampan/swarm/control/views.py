@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from sampan.swarm import ca
-from sampan.swarm.control.lookup import index_of, moment
+from sampan.swarm.control.lookup import describe_object, index_of, moment
 from sampan.swarm.model import (
     Cluster,
     Endpoint,
@@ -54,10 +54,7 @@ def cluster_view(cluster: Cluster) -> ClusterInfo:
     subject, key = ca.shown(cluster.ca_certificate.encode())
     hidden = replace(cluster.spec.CAConfig, SigningCACert="", SigningCAKey="")
     return ClusterInfo(
-        ID=cluster.id,
-        Version=index_of(cluster.version),
-        CreatedAt=moment(cluster.created_ns),
-        UpdatedAt=moment(cluster.updated_ns),
+        **describe_object(cluster),
         Spec=replace(cluster.spec, CAConfig=hidden, Labels=cluster.spec.Labels or {}),
         TLSInfo=TLSInfo(
             TrustRoot=cluster.ca_certificate, CertIssuerSubject=subject, CertIssuerPublicKey=key
@@ -71,10 +68,7 @@ def cluster_view(cluster: Cluster) -> ClusterInfo:
 
 def node_view(node: Node, manager: ManagerStatusView | None) -> NodeView:
     return NodeView(
-        ID=node.id,
-        Version=index_of(node.version),
-        CreatedAt=moment(node.created_ns),
-        UpdatedAt=moment(node.updated_ns),
+        **describe_object(node),
         Spec=replace(node.spec, Labels=node.spec.Labels or {}),
         Description=_description(node.description, node.tls),
         Status=NodeStatusView(
@@ -105,10 +99,7 @@ def _description(description: NodeDescription, tls: NodeTls) -> NodeDescriptionV
 def service_view(service: Service) -> ServiceView:
     status, job = service.update_status, service.job
     return ServiceView(
-        ID=service.id,
-        Version=index_of(service.version),
-        CreatedAt=moment(service.created_ns),
-        UpdatedAt=moment(service.updated_ns),
+        **describe_object(service),
         Spec=service.spec,
         PreviousSpec=service.previous_spec,
         Endpoint=_endpoint(service.endpoint, service.spec.EndpointSpec),
@@ -166,10 +157,7 @@ def task_view(task: Task, networks: Mapping[str, Network]) -> TaskView:
         if (network := networks.get(each.network_id)) is not None
     ]
     return TaskView(
-        ID=task.id,
-        Version=index_of(task.version),
-        CreatedAt=moment(task.created_ns),
-        UpdatedAt=moment(task.updated_ns),
+        **describe_object(task),
         Spec=replace(task.spec, Runtime="") if task.spec.Runtime == "container" else task.spec,
         ServiceID=task.service_id,
         Slot=task.shown_slot,
@@ -221,10 +209,7 @@ def pools(network: Network) -> list[IPAMConfig]:
 def network_view(network: Network) -> SwarmNetworkView:
     """As a task's attachment shows it."""
     return SwarmNetworkView(
-        ID=network.id,
-        Version=index_of(network.version),
-        CreatedAt=moment(network.created_ns),
-        UpdatedAt=moment(network.updated_ns),
+        **describe_object(network),
         Spec=SwarmNetworkSpec(
             Name=network.name,
             Labels=dict(network.labels),

@@ -210,7 +210,7 @@ class Dispatcher:
             async for commit in commits:
                 self._spread(commit)
                 self._followed = commit.revision
-                if _about_managers(commit) and (now := self._managers()) != told:
+                if commit.touches(Node) and (now := self._managers()) != told:
                     told = now
                     for session in self._sessions.values():
                         session.send(told)
@@ -269,10 +269,6 @@ class Dispatcher:
         if self._sessions.get(session.node_id) is session:
             del self._sessions[session.node_id]
         log.warning(fields("dispatcher.heartbeat_failure", node=session.node_id))
-
-
-def _about_managers(commit: Commit) -> bool:
-    return any(isinstance(event.item, Node) for event in commit.events)
 
 
 def _told_of(item: object) -> object:

@@ -19,6 +19,7 @@ import msgspec
 
 from sampan.errors import Internal, NotFound, SampanError, Unavailable
 from sampan.lib.log import fields
+from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.dispatcher.sessions import Session
 from sampan.swarm.log_order import merge_by_time
 from sampan.swarm.messages import LogLine, LogLines, LogOptions, LogsUnwanted, LogsWanted
@@ -189,10 +190,7 @@ class _Reading:
                 yield batch.lines
 
     async def close(self) -> None:
-        works = list(self._works)
-        for each in works:
-            each.cancel()
-        await asyncio.gather(*works, return_exceptions=True)
+        await cancel_all(self._works)
 
     def _spawn(self, work: Coroutine[Any, Any, None], queue: _Queue) -> None:
         queue.writers += 1

@@ -20,8 +20,8 @@ import aiohttp
 import msgspec
 
 from sampan.errors import Internal, Unavailable
+from sampan.lib.dataclass import dataclass
 from sampan.lib.webfailures import reason_of
-from sampan.swarm.etcd.login import Login
 
 # gRPC codes by which etcd itself says no: invalid argument, not found, already exists, permission
 # denied, resource exhausted, failed precondition, out of range, unimplemented, unauthenticated.
@@ -35,6 +35,7 @@ LOGIN_S = 5.0
 
 Answer = dict[str, Any]  # the gateway's JSON; read only by the modules beside this one
 Tls = Callable[[], ssl.SSLContext | None]
+INVALID_ARGUMENT, UNAUTHENTICATED = 3, 16  # gRPC's codes
 
 
 class EtcdSilent(Unavailable):
@@ -58,9 +59,35 @@ def decoded(text: str) -> bytes:
     return base64.b64decode(text)
 
 
+def read_value(found: Answer) -> str:
+    """Return the value of the first key in the answer to a range request, or ""."""
+    return next((decoded(value["value"]).decode() for value in found.get("kvs", [])), "")
+
+
 def range_end(prefix: str) -> str:
     """The first key behind all that begin with `prefix` (whose last character isn't 0xff)."""
     return prefix[:-1] + chr(ord(prefix[-1]) + 1)
+
+
+@dataclass(slots=True)
+class Login:
+    """`password` raises OSError where it can't be read. `token`: "" for none."""
+
+    user: str
+    password: Callable[[], str]
+    token: str = ""
+
+    def question(self) -> dict[str, str]:
+        return {"name": self.user, "password": self.password()}
+
+    def forgets(self, code: int, why: str) -> bool:
+        """Whether that refusal means that the token doesn't count any more."""
+        stale = code == UNAUTHENTICATED or (
+            code == INVALID_ARGUMENT and ("auth store is old" in why or "user name is empty" in why)
+        )
+        if stale:
+            self.token = ""
+        return stale
 
 
 class EtcdClient:

@@ -18,14 +18,13 @@ from sampan.errors import Conflict, InvalidArgument, Unavailable
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tls import client_context
 from sampan.swarm.etcd.client import (
-    Answer,
     EtcdClient,
     EtcdSilent,
-    decoded,
+    Login,
     encoded,
     range_end,
+    read_value,
 )
-from sampan.swarm.etcd.login import Login
 
 # So that an endpoint cut off from its cluster ends watches, instead of staying silent.
 REQUIRE_LEADER = {"Grpc-Metadata-hasleader": "true"}
@@ -159,7 +158,7 @@ class Ownership:
 
     async def check_free(self) -> None:
         """Raises PrefixInUse, EtcdSilent."""
-        owner = _first(await self._client.call("/v3/kv/range", {"key": self._key}))
+        owner = read_value(await self._client.call("/v3/kv/range", {"key": self._key}))
         if owner:
             raise PrefixInUse(self._prefix, owner)
 
@@ -172,13 +171,13 @@ class Ownership:
         answer = await self._client.call("/v3/kv/txn", body)
         if answer.get("succeeded"):
             return
-        owner = _first(answer["responses"][0]["response_range"])
+        owner = read_value(answer["responses"][0]["response_range"])
         if owner != cluster_id:
             raise PrefixInUse(self._prefix, owner)
 
     async def check(self, cluster_id: str) -> None:
         """Raises NotThisSwarm, EtcdSilent."""
-        owner = _first(await self._client.call("/v3/kv/range", {"key": self._key}))
+        owner = read_value(await self._client.call("/v3/kv/range", {"key": self._key}))
         if owner != cluster_id:
             raise NotThisSwarm(self._prefix, cluster_id)
 
@@ -188,7 +187,3 @@ class Ownership:
         whole = {"key": encoded(self._prefix), "range_end": encoded(range_end(self._prefix))}
         body = {"compare": [owned], "success": [{"request_delete_range": whole}]}
         await self._client.call("/v3/kv/txn", body)
-
-
-def _first(read: Answer) -> str:
-    return next((decoded(value["value"]).decode() for value in read.get("kvs", [])), "")

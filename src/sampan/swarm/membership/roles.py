@@ -96,7 +96,7 @@ async def _news(commits: AsyncIterator[Commit]) -> None:
     try:
         async with asyncio.timeout(PERIOD_S):
             async for commit in commits:
-                if any(isinstance(event.item, Node) for event in commit.events):
+                if commit.touches(Node):
                     return
     except TimeoutError:
         return

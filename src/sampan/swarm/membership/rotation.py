@@ -16,8 +16,10 @@ import logging
 from msgspec.structs import replace
 
 from sampan.lib.log import fields
-from sampan.swarm import ca
+from sampan.swarm import ca, tokens
+from sampan.swarm.control.cluster import Rotations
 from sampan.swarm.control.refusals import Refused
+from sampan.swarm.membership import defaults
 from sampan.swarm.membership.authority import cluster_of, issuer
 from sampan.swarm.membership.signing import (
     ExternalSigner,
@@ -30,6 +32,23 @@ from sampan.swarm.store.interface import OutOfDate, Store, Update
 from sampan.wire.swarm import SwarmSpec
 
 log = logging.getLogger(__name__)
+
+
+def changed(cluster: Cluster, version: int, spec: SwarmSpec, rotations: Rotations) -> Cluster:
+    """With another root if the spec asks for one (see rotation.confirm). Raises InvalidArgument."""
+    defaults.check(spec)
+    new = replace(cluster, version=version, spec=spec)
+    if is_wanted(cluster, spec):
+        new = begin(new)
+    if rotations.worker_token:
+        new = replace(new, worker_token_secret=tokens.new_secret())
+    if rotations.manager_token:
+        new = replace(new, manager_token_secret=tokens.new_secret())
+    if not spec.EncryptionConfig.AutoLockManagers:
+        return replace(new, unlock_key="")
+    if rotations.unlock_key or not cluster.unlock_key:
+        return replace(new, unlock_key=tokens.new_unlock_key())
+    return new
 
 
 def is_wanted(cluster: Cluster, spec: SwarmSpec) -> bool:
@@ -118,7 +137,7 @@ class Rotation:
         with self._store.watch() as commits:
             await self._finish()
             async for commit in commits:
-                if any(isinstance(event.item, Node | Cluster) for event in commit.events):
+                if commit.touches(Node, Cluster):
                     await self._finish()
 
     async def _finish(self) -> None:

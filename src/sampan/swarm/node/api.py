@@ -4,7 +4,6 @@ The controls of nouns exist while this node is a manager that works: each reques
 refused with dockerd's words when it isn't.
 """
 
-import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -14,13 +13,12 @@ from sampan.errors import SampanError
 from sampan.swarm.control.control import Control, make_control
 from sampan.swarm.control.logs import LogSource
 from sampan.swarm.model import Network, Node
-from sampan.swarm.node.node import SwarmNode
+from sampan.swarm.node.node import SwarmNode, wait_until
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Store
 from sampan.wire.swarm_views import InitRequest, JoinRequest, SwarmStanding
 
 READY_S = 10.0
-PERIOD_S = 0.02
 
 
 class SwarmApi:
@@ -44,11 +42,7 @@ class SwarmApi:
         store = self._node.store()
         if self._made is None or self._made[0] is not store:
             control = make_control(
-                store,
-                self._node,
-                self._node,
-                self._logs,
-                random_name=self._random_name,
+                store, self._node, self._node, self._logs, random_name=self._random_name
             )
             self._made = (store, control)
         return self._made[1]
@@ -77,10 +71,8 @@ class SwarmApi:
     async def init(self, request: InitRequest) -> str:
         """Returns when the node has told the swarm of itself, as dockerd does."""
         node_id = await self._node.init(request)
-        with suppress(TimeoutError, SampanError):
-            async with asyncio.timeout(READY_S):
-                while not self._is_ready(node_id):  # noqa: ASYNC110 - a replica's state
-                    await asyncio.sleep(PERIOD_S)
+        with suppress(SampanError):
+            await wait_until(lambda: self._is_ready(node_id), READY_S)
         return node_id
 
     def _is_ready(self, node_id: str) -> bool:

@@ -46,7 +46,7 @@ class Locking:
         with self._store.watch() as commits:
             await self._keep_up()
             async for commit in commits:
-                if any(isinstance(event.item, Cluster) for event in commit.events):
+                if commit.touches(Cluster):
                     await self._keep_up()
 
     async def _keep_up(self) -> None:

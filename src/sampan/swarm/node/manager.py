@@ -14,7 +14,7 @@ its vote, and every step before can be done again.
 import asyncio
 import logging
 from collections.abc import Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from socket import socket
@@ -25,6 +25,7 @@ from sampan.errors import DataLoss, InvalidArgument, SampanError
 from sampan.lib import dataclass as dataclasses
 from sampan.lib.log import fields
 from sampan.lib.workers import Workers
+from sampan.swarm.allocator.subnets import ingress_network
 from sampan.swarm.control.nodes import ManagerState
 from sampan.swarm.etcd.backups import Backups, restore
 from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, EtcdSilent
@@ -35,7 +36,8 @@ from sampan.swarm.etcd.silence import SilentPeers
 from sampan.swarm.etcd.upkeep import Upkeep
 from sampan.swarm.leader import Component, Crew, Leadership, Routine
 from sampan.swarm.membership.addresses import split
-from sampan.swarm.membership.authority import Authority
+from sampan.swarm.membership.authority import Authority, issuer_facts
+from sampan.swarm.membership.defaults import new_node
 from sampan.swarm.membership.documents import (
     JOIN,
     PROMOTION,
@@ -48,9 +50,8 @@ from sampan.swarm.membership.roles import Roles
 from sampan.swarm.membership.rotation import Rotation
 from sampan.swarm.membership.routes import MembershipRoutes
 from sampan.swarm.membership.signing import ExternalSigner
-from sampan.swarm.model import Node
+from sampan.swarm.model import Cluster, Manager, Node
 from sampan.swarm.node.duties import Duties, ManagerContext
-from sampan.swarm.node.founding import claim, found
 from sampan.swarm.node.identity import Locking, NodeIdentity, member_settings
 from sampan.swarm.node.outside import Outside
 from sampan.swarm.peer.client import ManagerCaller
@@ -58,6 +59,7 @@ from sampan.swarm.peer.credentials import Credentials
 from sampan.swarm.peer.methods import PeerMethod, Question, Reply
 from sampan.swarm.peer.server import PeerServer
 from sampan.swarm.store.etcd import EtcdStore
+from sampan.swarm.store.interface import Create, ObjectMissing, Store, update_node
 from sampan.swarm.store.sealing import Sealer
 
 log = logging.getLogger(__name__)
@@ -93,7 +95,7 @@ class ManagerRole:
         self._caller = caller
         self._duties = duties
         self._workers = workers
-        self._outside = Outside.of(duties.external, identity.state)
+        self._outside = Outside(duties.external, identity.state) if duties.external else None
         if self._outside is not None:
             self._etcd = self._outside.client
         else:
@@ -284,3 +286,41 @@ class ManagerRole:
             crew.start([silence, backups])
         stack.push_async_callback(server.close)
         await server.listen(listener)
+
+
+async def found(
+    store: Store, identity: NodeIdentity, members: Members | None, peer_url: str
+) -> None:
+    """`members`: of the managers' own etcd, in which this one is reached at `peer_url`."""
+    assert identity.keyring is not None
+    cluster = identity.keyring.founding
+    if cluster is None:
+        return
+    if not store.tables.count(Cluster):
+        node = new_node(identity.state.node_id, "manager", identity.state.availability)
+        manager = Manager(addr=identity.state.advertise, member_id=identity.state.node_id)
+        if members is not None:
+            member_id = (await members.status()).member
+            manager = replace(manager, member_id=member_id, peer_url=peer_url)
+        node = replace(node, manager=manager, tls=issuer_facts(cluster))
+        await store.apply(Create(cluster), Create(node), Create(ingress_network()))
+    await identity.keep(replace(identity.keyring, founding=None))
+
+
+async def claim(store: Store, identity: NodeIdentity, members: Members, peer_url: str) -> None:
+    own, status = identity.state, await members.status()
+    if any(one.peer_url != peer_url for one in await members.list()):
+        await members.relocate(status.member, peer_url)
+    manager = Manager(addr=own.advertise, member_id=status.member, peer_url=peer_url)
+    for node in store.tables.all(Node):
+        with suppress(ObjectMissing):
+            change = partial(_set_role, manager if node.id == own.node_id else None)
+            await update_node(store, node.id, change)
+
+
+def _set_role(manager: Manager | None, node: Node) -> Node:
+    """Return the node as that manager, or as a worker if `manager` is None."""
+    if manager is None and node.role != "manager" and node.manager is None:
+        return node
+    role = "worker" if manager is None else "manager"
+    return replace(node, role=role, manager=manager, spec=replace(node.spec, Role=role))

@@ -31,6 +31,7 @@ from sampan.swarm.membership.documents import (
     CertificateRequest,
     Membership,
 )
+from sampan.swarm.membership.files import Keyring
 from sampan.swarm.node.duties import AgentContext, Duties
 from sampan.swarm.node.exchange import Exchange
 from sampan.swarm.node.identity import NodeIdentity, store_addresses
@@ -66,10 +67,13 @@ class MemberRole:
         self._renew_at = self._renewal()
 
     @property
+    def _keyring(self) -> Keyring:
+        assert self._identity.keyring is not None
+        return self._identity.keyring
+
+    @property
     def role(self) -> str:
-        keyring = self._identity.keyring
-        assert keyring is not None
-        return ca.identity_of(keyring.certificate.encode()).role
+        return ca.identity_of(self._keyring.certificate.encode()).role
 
     @property
     def trouble(self) -> str:
@@ -155,8 +159,7 @@ class MemberRole:
             await identity.save(replace(identity.state, managers=membership.managers))
             self._caller.managers.replace(self._known())
             self._asked.managers.replace(self._to_ask())
-        keyring = identity.keyring
-        assert keyring is not None
+        keyring = self._keyring
         if membership.roots != keyring.roots:
             await identity.keep(replace(keyring, roots=membership.roots))
             self._credentials.refresh()
@@ -169,14 +172,12 @@ class MemberRole:
             await self._change_role()
 
     def _must_renew(self, membership: Membership) -> bool:
-        keyring = self._identity.keyring
-        assert keyring is not None
+        keyring = self._keyring
         by_old_root = membership.issuer != _issuer(keyring.roots, keyring.certificate)
         return by_old_root or datetime.now(UTC) >= self._renew_at
 
     async def _renew(self) -> None:
-        keyring, state = self._identity.keyring, self._identity.state
-        assert keyring is not None
+        keyring, state = self._keyring, self._identity.state
         key = ca.new_key().decode()
         csr, address = ca.request(key.encode()).decode(), split(state.advertise)[0]
         issued = await self._asked.ask(CERTIFICATE, CertificateRequest(csr=csr, address=address))
@@ -199,8 +200,7 @@ class MemberRole:
         await identity.save(
             replace(identity.state, store_joined=False, founded=False, external=False)
         )
-        assert identity.keyring is not None
-        await identity.keep(replace(identity.keyring, data_keys=(), unlock_key=""))
+        await identity.keep(replace(self._keyring, data_keys=(), unlock_key=""))
         self._open_exchange()
 
     async def _restart_etcd(self) -> None:
@@ -210,9 +210,7 @@ class MemberRole:
             self.manager.process.restart()
 
     def _renewal(self) -> datetime:
-        keyring = self._identity.keyring
-        assert keyring is not None
-        return ca.renew_at(keyring.certificate.encode(), CHANCE)
+        return ca.renew_at(self._keyring.certificate.encode(), CHANCE)
 
 
 def _issuer(roots: str, certificate: str) -> str:

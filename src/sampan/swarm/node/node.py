@@ -22,14 +22,14 @@ from sampan.errors import Internal, SampanError, Unavailable
 from sampan.lib.log import fields
 from sampan.lib.workers import Workers
 from sampan.swarm import ca
+from sampan.swarm.control.cluster import Rotations
 from sampan.swarm.control.nodes import ManagerState
 from sampan.swarm.leader import Crew
 from sampan.swarm.membership import defaults
 from sampan.swarm.membership.addresses import Addresses, Interface
 from sampan.swarm.membership.authority import cluster_of
-from sampan.swarm.membership.changes import Rotations, changed
 from sampan.swarm.membership.files import NodeFiles
-from sampan.swarm.membership.rotation import asking_for, confirm, with_external_root
+from sampan.swarm.membership.rotation import asking_for, changed, confirm, with_external_root
 from sampan.swarm.membership.signing import ExternalSigner
 from sampan.swarm.model import Cluster
 from sampan.swarm.node import records
@@ -60,7 +60,7 @@ log = logging.getLogger(__name__)
 
 WAIT_S = 20.0  # as dockerd waits for a join
 ATTEMPTS = 5  # to reach a manager, before `join` says that none is there
-PERIOD_S = 0.05
+PERIOD_S = 0.02
 
 
 class SwarmNode:
@@ -107,11 +107,10 @@ class SwarmNode:
             self._error = error
 
     async def settle(self) -> None:
-        """Wait until the manager that was taken up can be used, as long as it may still come."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout_at(self._comes_until):
-                while self._is_coming():  # noqa: ASYNC110 - made of several parts' states
-                    await asyncio.sleep(PERIOD_S)
+        """Wait until a manager that has just restarted can be used, at most WAIT_S."""
+        await wait_until(
+            lambda: not self._is_coming(), self._comes_until - asyncio.get_running_loop().time()
+        )
 
     async def close(self) -> None:
         """The swarm's tasks run on."""
@@ -155,7 +154,7 @@ class SwarmNode:
             await self._identity.save(state)
             self._error = None
             self._crew.start([Joining(self._attempt_to_join, self._joining_failed, ATTEMPTS)])
-            await self._wait(lambda: self._error is not None or self.is_ready)
+            await wait_until(lambda: self._error is not None or self.is_ready)
             if self._error is not None and self._member is None:
                 failure = self._error
                 await self._forget()
@@ -189,28 +188,15 @@ class SwarmNode:
                 raise NotLocked
             await self._take_up(key)
             self._error = None
-            await self._wait(lambda: self.is_ready)
+            await wait_until(lambda: self.is_ready)
 
     # --- the cluster's settings
 
-    async def update(
-        self,
-        spec: SwarmSpec,
-        version: int,
-        *,
-        rotate_worker_token: bool = False,
-        rotate_manager_token: bool = False,
-        rotate_unlock_key: bool = False,
-    ) -> None:
+    async def update(self, spec: SwarmSpec, version: int, rotations: Rotations) -> None:
         """Raises OutOfDate, InvalidArgument, NoQuorum, Unavailable."""
         store = self.store()
-        rotations = Rotations(rotate_worker_token, rotate_manager_token, rotate_unlock_key)
         new = await confirm(changed(cluster_of(store), version, spec, rotations), self._signer)
         await store.apply(Update(new))
-
-    def unlock_key(self) -> str:
-        """ "" when managers aren't locked."""
-        return self.cluster().unlock_key
 
     def cluster(self) -> Cluster:
         return cluster_of(self.store())
@@ -304,8 +290,8 @@ class SwarmNode:
         """An external CA's root in place of the first one, before anybody joins."""
         try:
             cluster = self.cluster()
-            await self.update(asking_for(cluster.spec, root), cluster.version)
-            await self._wait(lambda: not self.cluster().next_ca_certificate)
+            await self.update(asking_for(cluster.spec, root), cluster.version, Rotations())
+            await wait_until(lambda: not self.cluster().next_ca_certificate)
         except SampanError:
             await self._forget()
             await self._duties.leave()
@@ -331,7 +317,7 @@ class SwarmNode:
         member.listener, member.force_new_cluster = listener, force_new_cluster
         self._member = member
         self._crew.start([member])
-        await self._wait(lambda: self.is_ready or bool(member.error))
+        await wait_until(lambda: self.is_ready or bool(member.error))
         if not self.is_ready:
             words = member.manager.process.last_words if member.manager else ""
             raise Internal(member.error or f"the swarm's store doesn't start: {words}")
@@ -365,9 +351,10 @@ class SwarmNode:
         await self._workers.run(self._files.forget)
         self._identity = self._member = self._error = None
 
-    async def _wait(self, condition: Callable[[], bool]) -> None:
-        """Until it holds, or for WAIT_S."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(WAIT_S):
-                while not condition():  # noqa: ASYNC110 - made of several parts' states
-                    await asyncio.sleep(PERIOD_S)
+
+async def wait_until(condition: Callable[[], bool], limit_s: float = WAIT_S) -> None:
+    """Poll `condition` until it holds; return without an error after `limit_s`."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(limit_s):
+            while not condition():  # noqa: ASYNC110 - made of several parts' states
+                await asyncio.sleep(PERIOD_S)

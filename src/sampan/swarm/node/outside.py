@@ -35,10 +35,6 @@ class Outside:
         self._state = state
         self._ownership = Ownership(self.client, etcd.prefix)
 
-    @classmethod
-    def of(cls, etcd: ExternalEtcd | None, state: State) -> "Outside | None":
-        return None if etcd is None else cls(etcd, state)
-
     async def settle(self, *, founds: bool) -> None:
         """When etcd answers. Raises PrefixInUse, NotThisSwarm, EtcdRefused."""
         step = self._ownership.claim if founds else self._ownership.check

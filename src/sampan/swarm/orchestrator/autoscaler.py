@@ -47,8 +47,7 @@ class Autoscaler(Reconciler[str]):
         for task in wanted:  # of a service that didn't scale when it was made
             if not task.metered:
                 yield [Update(msgspec.structs.replace(task, metered=True))]
-        state = service.update_status.state if service.update_status else ""
-        if state in GOING_ON | STOPPED:
+        if service.update_state in GOING_ON | STOPPED:
             return
         running = [task.status for task in wanted if task.status.state == TaskState.RUNNING]
         count = replicas_of(service.spec)

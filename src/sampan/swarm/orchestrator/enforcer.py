@@ -43,7 +43,7 @@ class ConstraintEnforcer(Reconciler[str]):
         node = self.tables.find(Node, key)
         if node is None or node.spec.Availability == DRAIN:
             return
-        left = Amounts.of_node(node.description.resources)
+        left = Amounts.of(node.description.resources)
         known = bool(left.nano_cpus and left.memory_bytes)  # a node that hasn't described itself
         for task in by_age(self.tables.tasks_on(key)):
             if not is_wanted(task) or not is_on_node(task):

@@ -149,5 +149,10 @@ def is_ingress(port: PortConfig) -> bool:
     return (port.PublishMode or INGRESS) == INGRESS
 
 
+def publishes(spec: ServiceSpec) -> bool:
+    """Return whether the service publishes a port in the routing mesh."""
+    return any(map(is_ingress, ports_of(spec)))
+
+
 def protocol_of(port: PortConfig) -> str:
     return port.Protocol or "tcp"

@@ -113,10 +113,9 @@ class HistoryReaper(Reconciler[Place]):
 
 def history_limit(tables: Tables) -> int:
     """Tasks that are remembered in each place; below 0: all."""
-    for cluster in tables.all(Cluster):
-        asked = cluster.spec.Orchestration.TaskHistoryRetentionLimit
-        return HISTORY if asked is None else asked
-    return HISTORY
+    cluster = tables.cluster
+    asked = cluster.spec.Orchestration.TaskHistoryRetentionLimit if cluster else None
+    return HISTORY if asked is None else asked
 
 
 def _limit_changed(event: Event) -> bool:

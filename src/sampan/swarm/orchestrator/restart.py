@@ -86,8 +86,7 @@ def wanted_in_slot(service: Service, slot: Sequence[Task], now_ns: int) -> list[
     running = [task for task in slot if is_wanted(task)]
     if running:
         return running
-    status = service.update_status
-    if status is not None and status.state == "rollback_started":
+    if service.update_state == "rollback_started":
         return []
     left = [task for task in slot if task.desired_state < TaskState.REMOVE]
     if not left:

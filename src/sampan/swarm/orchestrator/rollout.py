@@ -44,10 +44,6 @@ Restatus = Callable[[Service, int], Service | None]
 """What a service becomes at a moment; None: it stays as it is."""
 
 
-def _state(service: Service) -> str:
-    return service.update_status.state if service.update_status else ""
-
-
 def _with_status(service: Service, now_ns: int, state: str, message: str) -> Service:
     old = service.update_status
     done = state in {"completed", "rollback_completed"}
@@ -61,22 +57,22 @@ def _with_status(service: Service, now_ns: int, state: str, message: str) -> Ser
 
 
 def begin_status(service: Service, now_ns: int) -> Service | None:
-    if _state(service) in GOING_ON:
+    if service.update_state in GOING_ON:
         return None
     fresh = msgspec.structs.replace(service, update_status=None)
     return _with_status(fresh, now_ns, "updating", "update in progress")
 
 
 def finish_status(service: Service, now_ns: int) -> Service | None:
-    if _state(service) == "rollback_started":
+    if service.update_state == "rollback_started":
         return _with_status(service, now_ns, "rollback_completed", "rollback completed")
-    if _state(service) == "updating":
+    if service.update_state == "updating":
         return _with_status(service, now_ns, "completed", "update completed")
     return None
 
 
 def pause_status(service: Service, now_ns: int, *, task_id: str) -> Service | None:
-    back = _state(service) == "rollback_started"
+    back = service.update_state == "rollback_started"
     state, what = ("rollback_paused", "rollback") if back else ("paused", "update")
     message = f"{what} paused due to failure or early termination of task {task_id}"
     return _with_status(service, now_ns, state, message)
@@ -112,7 +108,7 @@ class Rolling:
         self._store = store
         self._clock = clock
         self._starter = starter
-        self._rolls_back = _state(service) in ROLLING_BACK
+        self._rolls_back = service.update_state in ROLLING_BACK
         spec = service.spec
         self._policy = rollout(spec.RollbackConfig if self._rolls_back else spec.UpdateConfig)
         self._monitor_ns = watched_for_ns(self._policy)
@@ -132,7 +128,7 @@ class Rolling:
     def is_for(self, service: Service) -> bool:
         return (
             service.spec_version == self.service.spec_version
-            and (_state(service) in ROLLING_BACK) == self._rolls_back
+            and (service.update_state in ROLLING_BACK) == self._rolls_back
             and service.spec == self.service.spec
         )
 
@@ -178,7 +174,7 @@ class Rolling:
         Another leader's, or the restarter's: it took the spec of a rollback before the updater.
         """
         status = self.service.update_status
-        if status is None or _state(self.service) not in GOING_ON:
+        if status is None or self.service.update_state not in GOING_ON:
             return False
         for task in slot:
             if task.created_ns >= status.started_ns and task.status.state < TaskState.RUNNING:

@@ -51,7 +51,7 @@ class Updates:
 
     def consider(self, service: Service, slots: Sequence[Slot]) -> None:
         """Called with each look at a service: `slots` are all that shall stay."""
-        state = service.update_status.state if service.update_status else ""
+        state = service.update_state
         running = self._running.get(service.id)
         if running is not None and running.is_for(service):
             return  # also when it is paused: slots that are half done are brought to an end

@@ -14,6 +14,7 @@ from typing import TypeVar
 from sampan.lib.clock import NANOS
 from sampan.swarm.model import Node, Task
 from sampan.swarm.orchestrator.policies import HOST, protocol_of
+from sampan.swarm.orchestrator.tasks import is_wanted
 from sampan.swarm.scheduler.resources import Amounts, Piece, pieces_of
 from sampan.swarm.states import TaskState
 from sampan.wire.services import PortConfig
@@ -47,7 +48,7 @@ class NodeInfo:
         self.tasks: dict[str, Task] = {}
         self.active = 0
         self.by_service: dict[str, int] = {}
-        self.free = Amounts.of_node(node.description.resources)
+        self.free = Amounts.of(node.description.resources)
         self.ports: dict[HostPort, int] = {}
         self.pieces: set[Piece] = set()
         self._failures: dict[Version, list[int]] = {}
@@ -55,7 +56,7 @@ class NodeInfo:
     def refresh(self, node: Node) -> None:
         """The node as it is now; its tasks stay."""
         if node.description.resources != self.node.description.resources:
-            self.free = Amounts.of_node(node.description.resources)
+            self.free = Amounts.of(node.description.resources)
             for task in self.tasks.values():
                 self.free.take(Amounts.of_task(task))
         self.node = node
@@ -67,7 +68,7 @@ class NodeInfo:
         self.pieces.update(pieces_of(task.generic_resources))
         for port in host_ports_of(task):
             self.ports[port] = self.ports.get(port, 0) + 1
-        if is_active(task):
+        if is_wanted(task):
             self.active += 1
             self.by_service[task.service_id] = self.by_service.get(task.service_id, 0) + 1
 
@@ -81,7 +82,7 @@ class NodeInfo:
             self.ports[port] -= 1
             if not self.ports[port]:
                 del self.ports[port]
-        if is_active(task):
+        if is_wanted(task):
             self.active -= 1
             self.by_service[task.service_id] -= 1
             if not self.by_service[task.service_id]:
@@ -107,10 +108,6 @@ class NodeInfo:
 
 def holds_place(task: Task) -> bool:
     return bool(task.node_id) and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
-
-
-def is_active(task: Task) -> bool:
-    return task.desired_state <= TaskState.COMPLETE
 
 
 class NodeSet:

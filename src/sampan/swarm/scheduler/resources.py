@@ -38,10 +38,6 @@ class Amounts:
         return cls(asked.NanoCPUs, asked.MemoryBytes, kinds)
 
     @classmethod
-    def of_node(cls, resources: ResourceAmounts) -> Self:
-        return cls.of(resources)
-
-    @classmethod
     def of_task(cls, task: Task) -> Self:
         """Its reservations; limits don't count."""
         asked = task.spec.Resources

@@ -8,22 +8,24 @@ again when a node changed, or something ended.
 Nodes are counted with what was just decided; a decision that isn't written is taken back.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 
 from sampan.lib.clock import Clock
+from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Node, Task, Volume
+from sampan.swarm.moving import moving_volumes, whereabouts
 from sampan.swarm.orchestrator.policies import placement_of
-from sampan.swarm.orchestrator.tasks import matters_to_placement
+from sampan.swarm.orchestrator.tasks import is_wanted, matters_to_placement
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.scheduler.choice import choice_for
 from sampan.swarm.scheduler.filters import Pipeline
-from sampan.swarm.scheduler.homes import home_of
 from sampan.swarm.scheduler.nodeset import NodeInfo, NodeSet, Version, holds_place
 from sampan.swarm.scheduler.resources import Amounts, assign, pieces_of
 from sampan.swarm.states import TaskState, has_ended
 from sampan.swarm.store.interface import Action, Event, Store, Update
+from sampan.swarm.store.tables import Tables, place_of
 
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
@@ -186,3 +188,34 @@ def _key_of(task: Task) -> Key:
 def _spread_over(task: Task) -> list[str]:
     preferences = placement_of(task.spec).Preferences or ()
     return [each.Spread.SpreadDescriptor for each in preferences if each.Spread]
+
+
+@dataclass(frozen=True, slots=True)
+class Home:
+    """`only`: no other node will do. `why`: none will, for now."""
+
+    node_id: str = ""
+    only: bool = False
+    why: str = ""
+
+    def take(self, nodes: NodeSet, fits: Callable[[NodeInfo], bool]) -> NodeInfo | None:
+        info = nodes.find(self.node_id) if self.node_id else None
+        return info if info is not None and fits(info) else None
+
+
+def home_of(task: Task, tables: Tables) -> Home:
+    for name, mode in moving_volumes(task).items():
+        found = whereabouts(tables, task, name, mode)
+        if found.why:
+            return Home(why=found.why)
+        if found.node_id:
+            return (
+                Home(found.node_id, only=bool(found.mark)) if not _leaves(task, tables) else Home()
+            )
+    return Home()
+
+
+def _leaves(task: Task, tables: Tables) -> bool:
+    """The one before it was told to go to another node (rebalance)."""
+    slot = tables.tasks_at(place_of(task))
+    return any(each.moves and is_wanted(each) for each in slot if each.id != task.id)

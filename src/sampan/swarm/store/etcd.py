@@ -17,14 +17,15 @@ from contextlib import AbstractContextManager, asynccontextmanager, suppress
 
 from sampan.errors import Internal
 from sampan.lib import gotime
+from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.etcd.client import (
     NO_ROOM,
     Answer,
     EtcdClient,
     EtcdRefused,
     EtcdSilent,
-    decoded,
     encoded,
+    read_value,
 )
 from sampan.swarm.store.checks import check
 from sampan.swarm.store.freshness import Freshness
@@ -105,8 +106,7 @@ class EtcdStore:
         try:
             yield store
         finally:
-            following.cancel()
-            await asyncio.gather(following, return_exceptions=True)
+            await cancel_all([following])
             store._watchers.close()
 
     @property
@@ -223,17 +223,13 @@ def _reason(changes: Sequence[Change], answers: Sequence[Answer]) -> Exception:
             return ObjectMissing(item.KIND, item.id)
         elif found != item.version:
             return OutOfDate()
-        if _holder(name) not in {"", item.id}:
+        if read_value(name) not in {"", item.id}:
             return NameTaken(item.KIND, item.unique_name or "")
     return OutOfDate()
 
 
 def _mod_revision(read: Answer) -> int:
     return max((int(value["mod_revision"]) for value in read.get("kvs", [])), default=0)
-
-
-def _holder(read: Answer) -> str:
-    return next((decoded(value["value"]).decode() for value in read.get("kvs", [])), "")
 
 
 def _unchanged(key: str, revision: int) -> Answer:

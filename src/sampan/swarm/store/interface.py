@@ -95,6 +95,10 @@ class Commit:
     revision: int
     events: tuple[Event, ...]
 
+    def touches(self, *kinds: type[Object]) -> bool:
+        """Return whether an object of one of these kinds has changed."""
+        return any(isinstance(event.item, kinds) for event in self.events)
+
 
 class Store(Protocol):
     """On one event loop; not thread-safe."""

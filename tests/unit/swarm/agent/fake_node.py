@@ -11,10 +11,10 @@ from sampan.errors import NotFound, Unavailable
 from sampan.swarm.agent.agent import Agent
 from sampan.swarm.agent.executor import NotYet, Observed, TaskExited, Used
 from sampan.swarm.agent.local import TaskRecords
+from sampan.swarm.agent.peer_link import LocalLink
 from sampan.swarm.agent.reports import Reports
 from sampan.swarm.agent.worker import Worker
 from sampan.swarm.dispatcher.dispatcher import Dispatcher
-from sampan.swarm.dispatcher.local_link import LocalLink
 from sampan.swarm.dispatcher.logs import LogBroker
 from sampan.swarm.messages import LogLine
 from sampan.swarm.model import Cluster, ContainerStatus, Node, NodeDescription, Task, TaskStatus

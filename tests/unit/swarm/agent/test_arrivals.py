@@ -4,7 +4,7 @@ from contextlib import aclosing
 import pytest
 
 from sampan.errors import Unavailable
-from sampan.swarm.agent.arrivals import add_message, take_in
+from sampan.swarm.agent.agent import add_message, take_in
 from sampan.swarm.messages import Assigned, Goodbye
 from sampan.swarm.networkstate import NodeNetworks
 

@@ -1,5 +1,5 @@
+from sampan.swarm.allocator.addresses import warn_of_crowded
 from sampan.swarm.allocator.allocator import Allocator
-from sampan.swarm.allocator.crowding import warn_of_crowded
 from sampan.swarm.allocator.subnets import ingress_network
 from sampan.swarm.model import Network, Node, Task, new_id
 from sampan.swarm.states import TaskState

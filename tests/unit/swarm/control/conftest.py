@@ -28,7 +28,7 @@ class Settings:
     def __init__(self):
         self.asked = []
 
-    async def update(self, spec, version, **rotations):
+    async def update(self, spec, version, rotations):
         self.asked.append((spec, version, rotations))
 
 

@@ -47,8 +47,8 @@ def test_an_update_of_the_swarm_replaces_only_what_it_says(manager):
     assert given.Name == "default"
     assert given.Orchestration.TaskHistoryRetentionLimit == 3
     assert asked_version == version
-    assert rotations["rotate_worker_token"]
-    assert not rotations["rotate_manager_token"]
+    assert rotations.worker_token
+    assert not rotations.manager_token
     with pytest.raises(SampanError, match="update out of sequence"):
         manager.do(clusters.update(version + 1, SwarmSpec(CAConfig=CertificateConfig())))
 

@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from sampan.swarm.membership.changes import Rotations, changed
 from sampan.swarm.membership.defaults import networks, new_cluster
+from sampan.swarm.membership.rotation import Rotations, changed
 from sampan.swarm.model import Cluster
 from sampan.wire.swarm import LockConfig, SwarmSpec
 

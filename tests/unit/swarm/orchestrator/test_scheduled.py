@@ -6,7 +6,7 @@ import msgspec
 
 from sampan.errors import InvalidArgument
 from sampan.swarm import wishes
-from sampan.swarm.control.job_runs import new_job, updated_job
+from sampan.swarm.control.services import new_job, updated_job
 from sampan.swarm.model import Cluster, JobStatus
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Update

@@ -1,0 +1,26 @@
+"""Ending asyncio tasks, and running work until the first part ends."""
+
+import asyncio
+from collections.abc import Awaitable, Iterable
+from typing import Any
+
+
+async def cancel_all(tasks: Iterable[asyncio.Future[Any]]) -> None:
+    """Cancel the tasks and wait for their end, ignoring their errors."""
+    tasks = list(tasks)
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def run_until_first(*works: Awaitable[object]) -> int:
+    """Run all until one ends, cancel the others, and return its index or raise its error."""
+    tasks = [asyncio.ensure_future(work) for work in works]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        done = [index for index, task in enumerate(tasks) if task.done()]
+        for index in done:
+            tasks[index].result()
+        return done[0]
+    finally:
+        await cancel_all(tasks)
