@@ -10,21 +10,21 @@ from programs import program
 from sampan.lib.clock import SystemClock
 from sampan.lib.tasks import tasks_beside
 from sampan.swarm import model
-from sampan.swarm.etcd.client import EtcdClient, EtcdSilent, encoded
-from sampan.swarm.etcd.process import EtcdProcess, MemberSettings, free_port
+from sampan.swarm.etcd.client import EtcdClient, EtcdSilent, encode_base64
+from sampan.swarm.etcd.process import EtcdProcess, MemberSettings, find_free_port
 from sampan.swarm.orchestrator.jobs import Jobs
+from sampan.swarm.store.encryption import ObjectCipher, generate_data_key
 from sampan.swarm.store.etcd import EtcdStore
 from sampan.swarm.store.interface import (
-    Action,
     Create,
-    NameTaken,
     ObjectMissing,
+    ObjectNameTaken,
     OutOfDate,
     Remove,
+    StoreAction,
     Update,
 )
 from sampan.swarm.store.memory import MemoryStore
-from sampan.swarm.store.sealing import Sealer, new_data_key
 from sampan.wire.services import ReplicatedJobMode, ServiceMode, ServiceSpec, TaskSpec
 from sampan.wire.swarm import ConfigSpec, SecretSpec
 
@@ -39,15 +39,15 @@ async def in_memory(folder):
 @asynccontextmanager
 async def etcd_member(folder):
     program("etcd")
-    peer = f"127.0.0.1:{free_port()}"
-    settings = MemberSettings("one", folder / "etcd", free_port(), peer, peer)
+    peer = f"127.0.0.1:{find_free_port()}"
+    settings = MemberSettings("one", folder / "etcd", find_free_port(), peer, peer)
     process = EtcdProcess(settings)
     running = asyncio.ensure_future(process.run())
     client = EtcdClient([settings.endpoint])
     try:
         for _ in range(200):
             with suppress(EtcdSilent):
-                await client.call("/v3/kv/range", {"key": encoded("x")})
+                await client.call("/v3/kv/range", {"key": encode_base64("x")})
                 break
             await asyncio.sleep(0.02)
         yield client
@@ -62,18 +62,18 @@ async def etcd_member(folder):
 async def on_etcd(folder):
     async with (
         etcd_member(folder) as client,
-        EtcdStore.opened(client, Sealer([new_data_key()]), "writer") as store,
+        EtcdStore.opened(client, ObjectCipher([generate_data_key()]), "writer") as store,
     ):
         yield store
 
 
 def test_what_one_manager_has_confirmed_is_true_on_the_next_after_a_refresh(tmp_path):
     async def main():
-        keys = [new_data_key()]
+        keys = [generate_data_key()]
         async with (
             etcd_member(tmp_path) as client,
-            EtcdStore.opened(client, Sealer(keys), "one") as one,
-            EtcdStore.opened(client, Sealer(keys), "two") as two,
+            EtcdStore.opened(client, ObjectCipher(keys), "one") as one,
+            EtcdStore.opened(client, ObjectCipher(keys), "two") as two,
         ):
             for number in range(50):
                 config = model.Config(id=f"c{number}", spec=ConfigSpec(Name=f"n{number}"))
@@ -88,18 +88,18 @@ def test_two_managers_that_lead_at_once_make_each_task_of_a_job_once(tmp_path):
     mode = ServiceMode(ReplicatedJob=ReplicatedJobMode(MaxConcurrent=4, TotalCompletions=4))
 
     async def main():
-        keys = [new_data_key()]
+        keys = [generate_data_key()]
         async with (
             etcd_member(tmp_path) as client,
-            EtcdStore.opened(client, Sealer(keys), "one") as one,
-            EtcdStore.opened(client, Sealer(keys), "two") as two,
+            EtcdStore.opened(client, ObjectCipher(keys), "one") as one,
+            EtcdStore.opened(client, ObjectCipher(keys), "two") as two,
             tasks_beside() as leading,
         ):
             for store in (one, two):
                 leading.create_task(Jobs(store, SystemClock()).run())
             for number in range(20):
                 spec = ServiceSpec(Name=f"job{number}", TaskTemplate=TaskSpec(), Mode=mode)
-                service = model.Service(id=model.new_id(), spec=spec)
+                service = model.Service(id=model.generate_id(), spec=spec)
                 with two.watch() as commits:
                     await one.apply(Create(service))
                     async for _ in commits:
@@ -127,11 +127,13 @@ def run(request, tmp_path):
 
 
 def config(name, text=""):
-    return model.Config(id=model.new_id(), spec=ConfigSpec(Name=name, Data=text))
+    return model.Config(id=model.generate_id(), spec=ConfigSpec(Name=name, Data=text))
 
 
 def task(service_id="", node_id=""):
-    return model.Task(id=model.new_id(), spec=TaskSpec(), service_id=service_id, node_id=node_id)
+    return model.Task(
+        id=model.generate_id(), spec=TaskSpec(), service_id=service_id, node_id=node_id
+    )
 
 
 def found(store, item):
@@ -195,9 +197,9 @@ def test_what_is_removed_is_gone_and_its_name_free(run):
 def test_names_are_unique_within_a_kind(run):
     async def test(store):
         await store.apply(Create(config("one")))
-        with pytest.raises(NameTaken):
+        with pytest.raises(ObjectNameTaken):
             await store.apply(Create(config("one")))
-        secret = model.Secret(id=model.new_id(), spec=SecretSpec(Name="one"))
+        secret = model.Secret(id=model.generate_id(), spec=SecretSpec(Name="one"))
         await store.apply(Create(secret))
         assert store.tables.count(model.Config) == 1
 
@@ -206,7 +208,7 @@ def test_names_are_unique_within_a_kind(run):
 
 def test_one_transaction_cannot_take_a_name_twice(run):
     async def test(store):
-        with pytest.raises(NameTaken):
+        with pytest.raises(ObjectNameTaken):
             await store.apply(Create(config("one")), Create(config("one")))
         assert store.tables.count(model.Config) == 0
 
@@ -230,7 +232,7 @@ def test_a_new_name_is_taken_and_the_old_one_freed(run):
     async def test(store):
         item = config("old")
         await store.apply(Create(item), Create(config("other")))
-        with pytest.raises(NameTaken):
+        with pytest.raises(ObjectNameTaken):
             await store.apply(Update(named(found(store, item), "other")))
         await store.apply(Update(named(found(store, item), "new")))
         assert store.tables.find_named(model.Config, "old") is None
@@ -263,7 +265,7 @@ def test_watchers_see_each_transaction_once_and_in_order(run):
             await store.apply(Remove(found(store, two)))
             seen = [await anext(commits) for _ in range(3)]
         actions = [[event.action for event in commit.events] for commit in seen]
-        assert actions == [[Action.CREATED] * 2, [Action.UPDATED], [Action.REMOVED]]
+        assert actions == [[StoreAction.CREATED] * 2, [StoreAction.UPDATED], [StoreAction.REMOVED]]
         assert {event.item.id for event in seen[0].events} == {one.id, two.id}
         updated = seen[1].events[0]
         assert (updated.old.spec.Data, updated.item.spec.Data) == ("", "new")
@@ -298,7 +300,7 @@ def test_of_two_that_take_a_name_one_wins(run):
             *(store.apply(Create(config("one"))) for _ in range(8)), return_exceptions=True
         )
         assert sum(isinstance(outcome, int) for outcome in outcomes) == 1
-        assert all(isinstance(one, int | NameTaken) for one in outcomes)
+        assert all(isinstance(one, int | ObjectNameTaken) for one in outcomes)
 
     run(test)
 
@@ -327,9 +329,9 @@ def test_nothing_to_change_is_no_transaction(run):
 def test_objects_come_back_as_they_were(run):
     async def test(store):
         service = model.Service(
-            id=model.new_id(),
+            id=model.generate_id(),
             spec=ServiceSpec(Name="web", Labels={"a": "b/ü"}),
-            endpoint=model.Endpoint(
+            endpoint=model.ServiceEndpoint(
                 virtual_ips=(model.VirtualIP(network_id="n", addr="10.0.0.2/24"),)
             ),
         )

@@ -9,7 +9,7 @@ from sampan.lib.clock import Clock
 from sampan.swarm.model import Node, Task
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.interface import Action, Event, Store, Update
+from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
 from simulation.virtual import NANOS
 
 
@@ -35,8 +35,8 @@ class Agents(Reconciler[str]):
     def seed(self) -> Iterable[str]:
         return [task.id for task in self.tables.all(Task) if task.node_id]
 
-    def keys(self, event: Event) -> Iterable[str]:
-        if isinstance(event.item, Task) and event.action != Action.REMOVED:
+    def keys(self, event: StoreEvent) -> Iterable[str]:
+        if isinstance(event.item, Task) and event.action != StoreAction.REMOVED:
             return (event.item.id,) if event.item.status.state >= TaskState.ASSIGNED else ()
         if isinstance(event.item, Node) and event.item.status.state == NodeState.READY:
             return [task.id for task in self.tables.tasks_on(event.item.id)]

@@ -1,14 +1,14 @@
 """The laws of tasks, checked at every commit."""
 
 from sampan.swarm.model import Node, Task
-from sampan.swarm.moving import has_moving
-from sampan.swarm.orchestrator.policies import Order, rollout
+from sampan.swarm.orchestrator.policies import Order, get_rollout
 from sampan.swarm.states import DESIRED, NodeState, TaskState
-from sampan.swarm.store.interface import Action, Commit
-from sampan.swarm.store.tables import Place, Tables, place_of
+from sampan.swarm.store.interface import StoreAction, StoreCommit
+from sampan.swarm.store.tables import Place, Tables, get_place
+from sampan.swarm.volume_moves import has_moving_volumes
 
 
-def breaches(tables: Tables, commit: Commit, lost: set[str]) -> list[str]:
+def breaches(tables: Tables, commit: StoreCommit, lost: set[str]) -> list[str]:
     """`lost` remembers nodes that were down: what shall stop there may outlive its successor."""
     for event in commit.events:
         if isinstance(event.item, Node) and event.item.status.state == NodeState.DOWN:
@@ -19,12 +19,12 @@ def breaches(tables: Tables, commit: Commit, lost: set[str]) -> list[str]:
         task, old = event.item, event.old
         if not isinstance(task, Task):
             continue
-        places.add(place_of(task))
+        places.add(get_place(task))
         if task.desired_state not in DESIRED:
             found.append(f"{task.id} is desired {task.desired_state.word}")
-        if event.action == Action.UPDATED and isinstance(old, Task):
+        if event.action == StoreAction.UPDATED and isinstance(old, Task):
             found += _changes(old, task)
-        if event.action == Action.REMOVED and _is_alive(tables, task):
+        if event.action == StoreAction.REMOVED and _is_alive(tables, task):
             found.append(f"{task.id} was removed while it runs")
     for place in places:
         found += _slot(tables, tables.tasks_at(place), lost)
@@ -52,11 +52,11 @@ def _slot(tables: Tables, tasks: list[Task], lost: set[str]) -> list[str]:
         return []
     spec = next((t for t in tables._by_id["service"].values() if t.id == tasks[0].service_id), None)
     starts_first = spec is not None and Order.START_FIRST in {
-        rollout(spec.spec.UpdateConfig).order,
-        rollout(spec.spec.RollbackConfig).order,
+        get_rollout(spec.spec.UpdateConfig).order,
+        get_rollout(spec.spec.RollbackConfig).order,
     }
     starts_first = starts_first or any(task.moves for task in tasks)
-    hands_over = any(has_moving(task.spec) for task in tasks)  # one gets ready, one runs
+    hands_over = any(has_moving_volumes(task.spec) for task in tasks)  # one gets ready, one runs
     limit = 2 if starts_first or hands_over else 1
     running = [
         task
@@ -71,9 +71,9 @@ def _slot(tables: Tables, tasks: list[Task], lost: set[str]) -> list[str]:
     ]
     found = []
     if len(running) > 1 and (hands_over or not starts_first):
-        found.append(f"{len(running)} tasks run in {place_of(tasks[0])}")
+        found.append(f"{len(running)} tasks run in {get_place(tasks[0])}")
     if len(wanted) > limit:
-        found.append(f"{len(wanted)} tasks shall run in {place_of(tasks[0])}")
+        found.append(f"{len(wanted)} tasks shall run in {get_place(tasks[0])}")
     return found
 
 

@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 import msgspec
 
 from sampan.lib.tasks import tasks_beside
-from sampan.swarm.allocator.subnets import ingress_network
-from sampan.swarm.components import components
+from sampan.swarm.allocator.subnets import make_ingress_network
+from sampan.swarm.components import make_components
 from sampan.swarm.model import (
     Cluster,
     Node,
@@ -17,7 +17,7 @@ from sampan.swarm.model import (
     NodeStatus,
     Service,
     Task,
-    new_id,
+    generate_id,
 )
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, Remove, Update
@@ -82,7 +82,7 @@ class Swarm:
         self.tables = self.store.tables
         self.agents = Agents(self.store, self.clock)
         self.breaches: list[str] = []
-        self.parts = components(self.store, self.clock)
+        self.parts = make_components(self.store, self.clock)
         self._lawful = lawful
         self._leader: asyncio.Task | None = None
         self._group: asyncio.TaskGroup | None = None
@@ -90,7 +90,8 @@ class Swarm:
     @asynccontextmanager
     async def running(self) -> AsyncIterator["Swarm"]:
         await self.store.apply(
-            Create(Cluster(id=new_id(), spec=SwarmSpec(Name="default"))), Create(ingress_network())
+            Create(Cluster(id=generate_id(), spec=SwarmSpec(Name="default"))),
+            Create(make_ingress_network()),
         )
         async with tasks_beside() as group:
             self._group = group
@@ -117,7 +118,7 @@ class Swarm:
     async def new_leader(self) -> None:
         """The old one is gone at once, and with it all that it remembered."""
         self.end_leader()
-        self.parts = components(self.store, self.clock)
+        self.parts = make_components(self.store, self.clock)
         self._group.create_task(self._lead())
         await asyncio.sleep(0.01)
 
@@ -134,7 +135,7 @@ class Swarm:
 
     def _node(self, labels: dict[str, str]) -> Node:
         return Node(
-            id=new_id(),
+            id=generate_id(),
             spec=NodeSpec(Role="worker", Availability="active", Labels=labels),
             status=NodeStatus(state=NodeState.READY, addr="192.0.2.1"),
             description=NodeDescription(
@@ -162,7 +163,7 @@ class Swarm:
     # --- services, as the API writes them -----------------------------------------------------
 
     async def create(self, spec: ServiceSpec) -> str:
-        service = Service(id=new_id(), spec=spec, spec_version=1)
+        service = Service(id=generate_id(), spec=spec, spec_version=1)
         await self.store.apply(Create(service))
         return service.id
 

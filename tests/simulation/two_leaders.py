@@ -8,8 +8,8 @@ import asyncio
 from contextlib import asynccontextmanager
 
 from sampan.lib.tasks import tasks_beside
-from sampan.swarm.components import components
-from sampan.swarm.store.interface import Action
+from sampan.swarm.components import make_components
+from sampan.swarm.store.interface import StoreAction
 from sampan.swarm.store.tables import Tables
 from sampan.swarm.store.watch import Watchers
 
@@ -37,7 +37,7 @@ class Replica:
 
     def _take(self, commit):
         for event in commit.events:
-            if event.action is Action.REMOVED:
+            if event.action is StoreAction.REMOVED:
                 self.tables.drop(event.item.KIND, event.item.id)
             else:
                 self.tables.put(event.item)
@@ -69,7 +69,7 @@ async def two_leaders(swarm, behind_s=0.01, write_s=0.04):
         for number in range(2):
             replica = Replica(swarm.store, behind_s, write_s * (1 + number / 10))
             group.create_task(replica.run())
-            for part in components(replica, swarm.clock):
+            for part in make_components(replica, swarm.clock):
                 group.create_task(part.run())
         await asyncio.sleep(0.01)
         yield

@@ -15,7 +15,7 @@ from typing import Protocol
 from sampan.errors import NotFound
 from sampan.network.model import NoSuchNetwork
 from sampan.network.overlay.attacher import NoPlace, Place
-from sampan.swarm.agent.executor import Observed, Used
+from sampan.swarm.agent.executor import ObservedTask, TaskUsage
 from sampan.swarm.attachments import AttachmentWanted
 from sampan.swarm.model import ContainerStatus, Task
 from sampan.swarm.peer.client import NoManager
@@ -34,8 +34,10 @@ class Sandboxes(Protocol):
     async def containers_on(self, network_id: str) -> Collection[str]: ...
 
 
-class Attaching:
-    """A network.attacher.Attacher, and the maker of controllers for attachment tasks."""
+class ContainerAttacher:
+    """Gives plain containers addresses in the swarm's networks, and controls their attachment
+    tasks.
+    """
 
     def __init__(self, ask: Ask, sandboxes: Sandboxes) -> None:
         self._ask = ask
@@ -48,10 +50,13 @@ class Attaching:
     # --- for networking ------------------------------------------------------------------
 
     async def attach(self, network: str, container_id: str, names: tuple[str, ...]) -> Place:
+        """Ask a manager for an address in the network and wait for it. Raises NoSuchNetwork,
+        NoPlace.
+        """
         wanted = AttachmentWanted(network=network, container_id=container_id, names=names)
         try:
             async with asyncio.timeout(PATIENCE_S):
-                task_id = await self._task_for(wanted)
+                task_id = await self._request_task(wanted)
                 while task_id not in self._places:
                     await self._news.wait()
         except NotFound as error:
@@ -60,8 +65,8 @@ class Attaching:
             raise NoPlace from error
         return self._places[task_id]
 
-    async def _task_for(self, wanted: AttachmentWanted) -> str:
-        """A container that restarts may be given the task that it just left: ask again."""
+    async def _request_task(self, wanted: AttachmentWanted) -> str:
+        """Return the id of the attachment task; ask again while given one that has just ended."""
         while True:
             task_id = await self._ask(wanted)
             if task_id not in self._over:
@@ -73,23 +78,24 @@ class Attaching:
         self._expected[task_id] = asyncio.get_running_loop().time() + JOINING_S
 
     def left(self, container_id: str) -> None:
-        """The container left a network, or all."""
-        self._tell()
+        """Note that the container has left one network, or all."""
+        self._wake_waiters()
 
     # --- for the agent -------------------------------------------------------------------
 
     def controller(self, task: Task) -> "AttachmentController":
         return AttachmentController(self, task)
 
-    def arrived(self, task: Task) -> None:
+    def note_address(self, task: Task) -> None:
+        """Hand the task's address to the `attach` call that waits for it."""
         place = task.networks[0]
         bare = [text.partition("/")[0] for text in place.addresses]
         six = next((text for text in bare if ":" in text), "")
         self._places[task.id] = Place(place.network_id, bare[0], six)
-        self._tell()
+        self._wake_waiters()
 
-    async def over(self, task: Task, container_id: str) -> None:
-        """Returns once the container isn't in the network any more, or never came."""
+    async def wait_for_departure(self, task: Task, container_id: str) -> None:
+        """Wait until the container has left the network, or has failed to join in time."""
         network_id = task.networks[0].network_id
         loop = asyncio.get_running_loop()
         if task.id not in self._expected:
@@ -111,36 +117,36 @@ class Attaching:
         self._places.pop(task.id, None)
         self._expected.pop(task.id, None)
 
-    def _tell(self) -> None:
+    def _wake_waiters(self) -> None:
         news, self._news = self._news, asyncio.Event()
         news.set()
 
 
 class AttachmentController:
-    """A swarm.agent.executor.Controller: there is nothing to run."""
+    """The agent's controller of an attachment task, which has no container of its own."""
 
-    def __init__(self, attaching: Attaching, task: Task) -> None:
+    def __init__(self, attaching: ContainerAttacher, task: Task) -> None:
         self._attaching = attaching
         self._task = task
         attached = task.spec.NetworkAttachmentSpec
         self._container_id = attached.ContainerID if attached else ""
 
     async def prepare(self) -> None:
-        """Its network was applied before."""
+        """Do nothing: the network has been set up already."""
 
     async def start(self) -> None:
-        self._attaching.arrived(self._task)
+        self._attaching.note_address(self._task)
 
     async def wait(self) -> None:
-        self._attaching.arrived(self._task)  # also after a restart
-        await self._attaching.over(self._task, self._container_id)
+        self._attaching.note_address(self._task)  # also after a restart
+        await self._attaching.wait_for_departure(self._task, self._container_id)
         self._attaching.forget(self._task)
 
-    async def used(self) -> Used:
-        return Used()
+    async def measure_usage(self) -> TaskUsage:
+        return TaskUsage()
 
     async def renew(self) -> None:
-        """It has no files."""
+        """Do nothing: an attachment has no secrets or configs."""
 
     async def shutdown(self) -> None:
         self._attaching.forget(self._task)
@@ -148,5 +154,5 @@ class AttachmentController:
     async def remove(self) -> None:
         self._attaching.forget(self._task)
 
-    async def observe(self) -> Observed:
-        return Observed(ContainerStatus(container_id=self._container_id))
+    async def observe(self) -> ObservedTask:
+        return ObservedTask(ContainerStatus(container_id=self._container_id))

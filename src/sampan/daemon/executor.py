@@ -8,8 +8,8 @@ from contextlib import aclosing
 
 from msgspec.structs import replace
 
-from sampan.daemon.attaching import Attaching
-from sampan.daemon.task_controller import ContainerController, TaskEngine, task_id_of
+from sampan.daemon.attaching import ContainerAttacher
+from sampan.daemon.task_controller import ContainerController, TaskEngine, get_task_id
 from sampan.engine.containers.io.logs import LogOptions as EngineLogOptions
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.info import SystemInfo
@@ -17,7 +17,7 @@ from sampan.errors import SampanError
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.swarm.agent.dependencies import Dependencies
-from sampan.swarm.agent.executor import Controller
+from sampan.swarm.agent.executor import TaskController
 from sampan.swarm.messages import LogLine, LogOptions
 from sampan.swarm.model import Node, NodeDescription, NodePlugin, Task
 from sampan.swarm.networkstate import NodeNetworks
@@ -33,18 +33,17 @@ Feed = Callable[[NodeNetworks], Awaitable[None]]
 
 @dataclass(slots=True, eq=False, repr=False)
 class EngineExecutor:
-    """`feed` gives network states to the engine's networking; `attaching` places to containers
-    that are no task's."""
+    """Runs tasks on this engine. `feed` applies network states to the engine's networking."""
 
     engine: TaskEngine
     system: SystemInfo
     feed: Feed
     node: Node  # as known without a manager, until one says more
-    attaching: Attaching
+    attaching: ContainerAttacher
 
     async def describe(self) -> NodeDescription:
         key = await self.engine.network.encryption_key()
-        return replace(described(self.system.info()), encryption_key=key)
+        return replace(describe_engine(self.system.info()), encryption_key=key)
 
     async def configure(self, node: Node) -> None:
         self.node = node
@@ -52,7 +51,7 @@ class EngineExecutor:
     async def networks(self, networks: NodeNetworks) -> None:
         await self.feed(networks)
 
-    def controller(self, task: Task, dependencies: Dependencies) -> Controller:
+    def controller(self, task: Task, dependencies: Dependencies) -> TaskController:
         if task.spec.NetworkAttachmentSpec is not None:
             return self.attaching.controller(task)
         return ContainerController(self.engine, task, lambda: self.node, dependencies)
@@ -94,7 +93,7 @@ class EngineExecutor:
 async def sweep(engine: TaskEngine, keep: frozenset[str]) -> None:
     """Remove the containers and files of all tasks but those to keep."""
     for container in engine.containers.list():
-        owner = task_id_of(container)
+        owner = get_task_id(container)
         if not owner or owner in keep:
             continue
         log.info(fields("task.leftover", container=container.id, task=owner))
@@ -105,8 +104,7 @@ async def sweep(engine: TaskEngine, keep: frozenset[str]) -> None:
     await engine.workers.run(engine.files.sweep, keep)
 
 
-def described(info: Info) -> NodeDescription:
-    """What this engine says of itself."""
+def describe_engine(info: Info) -> NodeDescription:
     return NodeDescription(
         hostname=socket.gethostname(),
         os=info.OSType,
@@ -114,11 +112,11 @@ def described(info: Info) -> NodeDescription:
         resources=ResourceAmounts(NanoCPUs=info.NCPU * 1_000_000_000, MemoryBytes=info.MemTotal),
         engine_version=info.ServerVersion,
         engine_labels=dict(label.partition("=")[::2] for label in info.Labels or ()),
-        plugins=tuple(_plugins(info)),
+        plugins=tuple(_list_plugins(info)),
     )
 
 
-def _plugins(info: Info) -> list[NodePlugin]:
+def _list_plugins(info: Info) -> list[NodePlugin]:
     kinds: Mapping[str, list[str] | None] = {
         "Log": info.Plugins.Log,
         "Network": info.Plugins.Network,

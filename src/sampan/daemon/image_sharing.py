@@ -36,19 +36,19 @@ from sampan.registry.settings import Endpoint
 from sampan.registry.transport import SILENCE_S, Body
 from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
-from sampan.swarm.agent.container_spec import container_of
+from sampan.swarm.agent.container_spec import get_container_spec
 from sampan.swarm.image_sources import (
     ALLOWED,
     SOURCES,
     ImageAsked,
-    Source,
+    ImageHolder,
     check_private,
     get_task_on,
 )
 from sampan.swarm.model import Task
 from sampan.swarm.peer import faults
 from sampan.swarm.peer.client import ManagerCaller, PeerClient
-from sampan.swarm.peer.client import Unreachable as PeerUnreachable
+from sampan.swarm.peer.client import NodeUnreachable as PeerUnreachable
 from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
 from sampan.swarm.store.interface import Store
 
@@ -62,7 +62,7 @@ ARCHIVE, ARCHIVE_SILENCE_S = "/images/task", 120.0
 
 @dataclass(frozen=True, slots=True)
 class _Shared:
-    """What one node may have for one task, for a while."""
+    """The blobs that one node may fetch for one task, until a moment."""
 
     top: Descriptor
     digests: frozenset[str]
@@ -71,7 +71,7 @@ class _Shared:
 
 @dataclass(slots=True, eq=False, repr=False)
 class SharedImages:
-    """`managers`: while this node is a member."""
+    """Fetches images from other nodes and serves them. `managers` is None outside of a swarm."""
 
     images: ImageStore
     content: ContentStore
@@ -85,7 +85,7 @@ class SharedImages:
     # --- taking -----------------------------------------------------------------------------------
 
     async def fetch(self, task: Task, reference: Reference) -> bool:
-        """Whether it came from another node."""
+        """Pull the task's image from other nodes; return whether that worked."""
         loop = asyncio.get_running_loop()
         give_up_s = loop.time() + PATIENCE_S
         while self.managers is not None:
@@ -110,7 +110,7 @@ class SharedImages:
         return False
 
     async def _pull(
-        self, client: PeerClient, task: Task, reference: Reference, nodes: Sequence[Source]
+        self, client: PeerClient, task: Task, reference: Reference, nodes: Sequence[ImageHolder]
     ) -> None:
         pull = self.puller.pull_reference(
             reference,
@@ -124,7 +124,7 @@ class SharedImages:
         """Load the task's image from the first manager that has it; do nothing if none has."""
         if (caller := self.managers) is None:
             return
-        for address in caller.managers.in_order():
+        for address in caller.managers.list_in_order():
             try:
                 async with (
                     caller.client.download(
@@ -145,7 +145,7 @@ class SharedImages:
     # --- giving -----------------------------------------------------------------------------------
 
     def routes(self) -> list[PeerRoute]:
-        return [PeerRoute("GET", "/images/{task}/{kind}/{name}", MEMBERS, self._give)]
+        return [PeerRoute("GET", "/images/{task}/{kind}/{name}", MEMBERS, self._serve_content)]
 
     def route_archives(self, store: Store) -> PeerRoute:
         """Return the route on which a manager sends a node the image of one of its tasks."""
@@ -153,14 +153,14 @@ class SharedImages:
         async def send_archive(call: PeerCall) -> web.StreamResponse:
             task = get_task_on(store.tables, call.node_id, (await call.body(ImageAsked)).task)
             check_private(store.tables, task)
-            async with aclosing(self.saver.save([container_of(task).Image])) as chunks:
+            async with aclosing(self.saver.save([get_container_spec(task).Image])) as chunks:
                 return await call.answer_stream(chunks)
 
         return PeerRoute("POST", ARCHIVE, MEMBERS, send_archive)
 
-    async def _give(self, call: PeerCall) -> web.StreamResponse:
+    async def _serve_content(self, call: PeerCall) -> web.StreamResponse:
         parts = call.request.match_info
-        shared = await self._shared(call.node_id, parts["task"])
+        shared = await self._get_permission(call.node_id, parts["task"])
         name = shared.top.digest if ":" not in parts["name"] else parse_digest(parts["name"])
         if name not in shared.digests or not await self.workers.run(self.content.has, name):
             raise NotFound(f"{name} isn't here, or isn't of the task's image")
@@ -173,8 +173,8 @@ class SharedImages:
             body=body, headers={"Content-Type": kind, "Docker-Content-Digest": name}
         )
 
-    async def _shared(self, node_id: str, task_id: str) -> _Shared:
-        """Raises Denied, NotFound."""
+    async def _get_permission(self, node_id: str, task_id: str) -> _Shared:
+        """Return the blobs that a manager lets the node fetch. Raises Denied, NotFound."""
         now_s = asyncio.get_running_loop().time()
         self._allowed = {key: one for key, one in self._allowed.items() if one.until_s > now_s}
         found = self._allowed.get((node_id, task_id))
@@ -183,13 +183,15 @@ class SharedImages:
         if self.managers is None:
             raise NotFound("this node isn't a member")
         image = await self.managers.ask(ALLOWED, ImageAsked(task=task_id, node=node_id))
-        top, digests = await self.workers.run(self._published, image)
+        top, digests = await self.workers.run(self._list_published, image)
         found = _Shared(top, digests, now_s + ALLOWED_S)
         self._allowed[node_id, task_id] = found
         return found
 
-    def _published(self, image: str) -> tuple[Descriptor, frozenset[str]]:
-        """As it came from a registry. Raises NotFound for one that never did."""
+    def _list_published(self, image: str) -> tuple[Descriptor, frozenset[str]]:
+        """Return the image's top descriptor and digests. Raises NotFound if no registry ever had
+        it.
+        """
         top = self.images.resolve_named(image).top
         descriptor = self.images.tops.descriptor(top) if top is not None else None
         if top is None or descriptor is None:
@@ -210,7 +212,7 @@ class _Neighbours:
 
     client: PeerClient
     task_id: str
-    nodes: Sequence[Source]
+    nodes: Sequence[ImageHolder]
 
     async def repositories(
         self,
@@ -230,7 +232,7 @@ class _Neighbour(Repository):
     """One task's image on another node."""
 
     def __init__(
-        self, client: PeerClient, task_id: str, node: Source, endpoint: Endpoint, name: str
+        self, client: PeerClient, task_id: str, node: ImageHolder, endpoint: Endpoint, name: str
     ) -> None:
         self.endpoint = endpoint
         self.name = name

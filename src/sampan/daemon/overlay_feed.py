@@ -1,4 +1,4 @@
-"""What the swarm tells this node of its networks, given to the node's networking.
+"""Applies the swarm's network states to this node's networking.
 
     manager --(NodeNetworks, whole)--> agent --> OverlayFeed.apply --> NetworkService.apply
 
@@ -42,34 +42,34 @@ class OverlayFeed:
         """Bring this node to `networks`. Failures are logged, and tried again by `run`."""
         async with self._lock:
             self._told = networks
-            await self._bring(thorough=False)
+            await self._apply_last(thorough=False)
 
     async def resync(self) -> None:
-        """The same again, with a look at everything that the kernel has."""
+        """Apply the last state again, comparing it with everything that the kernel has."""
         async with self._lock:
-            await self._bring(thorough=True)
+            await self._apply_last(thorough=True)
 
     async def leave(self) -> None:
-        """This node is in no swarm: networks go, those with containers when these are gone."""
+        """Remove the swarm's networks; a network with containers is removed after its last one."""
         await self.apply(NodeNetworks())
 
     async def run(self) -> None:
-        """Until cancelled: try again what couldn't be done."""
+        """Retry failed changes periodically, until cancelled."""
         while True:
             await asyncio.sleep(self._retry_s)
             if self.problems:
                 await self.resync()
 
-    async def _bring(self, *, thorough: bool) -> None:
-        problems = await self._network.apply(topology(self._told), thorough=thorough)
+    async def _apply_last(self, *, thorough: bool) -> None:
+        problems = await self._network.apply(make_topology(self._told), thorough=thorough)
         for problem in problems:
             if problem not in self.problems:
                 log.warning(fields("overlay.problem", reason=problem))
         self.problems = tuple(problems)
 
 
-def topology(networks: NodeNetworks) -> Topology:
-    """In the words of networking."""
+def make_topology(networks: NodeNetworks) -> Topology:
+    """Convert the swarm's message to the record that the networking takes."""
     return Topology(
         vtep=networks.vtep,
         port=networks.data_path_port,

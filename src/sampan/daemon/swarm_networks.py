@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from sampan.daemon.network_scope import is_for_swarm
 from sampan.errors import NotFound, SampanError
 from sampan.swarm.control.control import Control
-from sampan.swarm.control.networks import NameInUse, matches, view
+from sampan.swarm.control.networks import NameInUse, is_selected, view_network
 from sampan.swarm.control.references import NODE_NETWORKS
 from sampan.swarm.control.refusals import NoSuch
 from sampan.swarm.model import Network
@@ -26,12 +26,12 @@ SWARM = "swarm"
 class SwarmMember(Protocol):
     @property
     def control(self) -> Control:
-        """Raises where this node is no manager, with what a client shall read."""
+        """Return the manager's API. Raises an error for the client if this node is no manager."""
         ...
 
 
 class LocalNetworks(Protocol):
-    """What this node has, of its own and of the swarm's."""
+    """The networks that exist on this node, its own and the swarm's."""
 
     async def list(self, filters: Filters) -> Sequence[NetworkView]: ...
     async def inspect(self, text: str, *, scope: str = "") -> NetworkView: ...
@@ -47,7 +47,7 @@ class AllNetworks:
         self._local = local
         self._swarm = swarm
 
-    def _control(self) -> Control | None:
+    def _find_control(self) -> Control | None:
         try:
             return self._swarm.control
         except SampanError:
@@ -55,14 +55,14 @@ class AllNetworks:
 
     async def list(self, filters: Filters) -> Sequence[NetworkView]:
         found = list(await self._local.list(filters))
-        control = self._control()
+        control = self._find_control()
         if control is None:
             return found
         networks = control.networks.all()
         shared = [
-            view(network)
+            view_network(network)
             for network in networks
-            if matches(network, filters, is_used=any(control.networks.tasks_in(network)))
+            if is_selected(network, filters, is_used=any(control.networks.list_tasks_in(network)))
         ]
         # what the node still has of a network that the swarm hasn't any more is on its way out
         return [*shared, *(each for each in found if each.Scope != SWARM)]
@@ -70,19 +70,19 @@ class AllNetworks:
     async def inspect(self, text: str, *, scope: str = "", verbose: bool = False) -> NetworkView:
         network = None if scope == "local" else self._find(text)
         if network is not None:
-            shared = await self._shared(network)
-            return self._swarm.control.networks.detailed(shared, network, verbose=verbose)
-        if scope == SWARM and text in NODE_NETWORKS and self._control() is not None:
+            shared = await self._view_shared(network)
+            return self._swarm.control.networks.add_details(shared, network, verbose=verbose)
+        if scope == SWARM and text in NODE_NETWORKS and self._find_control() is not None:
             # what each node has of its own can be asked for in services, by its name
             return replace(await self._local.inspect(text), Id=text, Scope=SWARM)
         return await self._local.inspect(text, scope=scope)
 
-    async def _shared(self, network: Network) -> NetworkView:
+    async def _view_shared(self, network: Network) -> NetworkView:
         try:
             here = await self._local.inspect(network.id)
         except NotFound:
-            return view(network)
-        return view(network, here.Containers)
+            return view_network(network)
+        return view_network(network, here.Containers)
 
     async def create(self, request: NetworkCreate) -> NetworkCreated:
         if not is_for_swarm(request):
@@ -93,7 +93,7 @@ class AllNetworks:
         return NetworkCreated(Id=await networks.create(request))
 
     async def _has_local(self, name: str) -> bool:
-        """Not counting the swarm's: a stack that is made anew at once meets its old ones here."""
+        """Return whether one of the node's own networks has the name; the swarm's don't count."""
         found = await self._local.list(Filters())
         return any(each.Name == name and each.Scope != SWARM for each in found)
 
@@ -105,9 +105,8 @@ class AllNetworks:
             await self._swarm.control.networks.remove(network)
 
     def _find(self, text: str) -> Network | None:
-        """By id, name or the beginning of an id; names of the node's own networks win only when
-        the swarm has none such."""
-        control = self._control()
+        """Return the swarm's network with this id, name or id prefix; None also on a worker."""
+        control = self._find_control()
         if control is None:
             return None
         try:
@@ -117,7 +116,7 @@ class AllNetworks:
 
     async def prune(self, filters: Filters) -> NetworksPruned:
         pruned = await self._local.prune(filters)
-        control = self._control()
+        control = self._find_control()
         removed = list(pruned.NetworksDeleted or ())
         for network in control.networks.all() if control is not None else ():
             wanted = filters.match_labels(network.labels) and filters.match_no_labels(

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from sampan.swarm.control.control import Control
 
 
-class Upgraded(Unavailable):
+class DaemonUpgraded(Unavailable):
     def __init__(self) -> None:
         super().__init__("sampan was upgraded since this daemon started: restart the daemon first")
 
@@ -52,7 +52,7 @@ class SwarmSeat:
         return self._folder.exists()
 
     async def start(self) -> None:
-        """Go on as the member that this node was."""
+        """Load and start the swarm if this node was a member before."""
         if self.is_member:
             await self.take()
 
@@ -61,11 +61,11 @@ class SwarmSeat:
             await self._taken.close()
 
     async def take(self) -> "Swarming":
-        """Raises Upgraded."""
+        """Load and start the swarm's modules, once. Raises DaemonUpgraded."""
         async with self._lock:
             if self._taken is None:
                 if provenance.stamp() != self._program:
-                    raise Upgraded
+                    raise DaemonUpgraded
                 swarming = await self._workers.run(self._make)
                 await swarming.start(self.system)
                 self._taken = swarming
@@ -82,7 +82,7 @@ class SwarmSeat:
             await self._taken.api.settle()
 
     async def refresh(self) -> None:
-        """What another manager has just confirmed to somebody is true here too."""
+        """Wait until this manager's replica has all changes that any manager has confirmed."""
         if self._taken is not None:
             await self._taken.api.refresh()
 
@@ -90,14 +90,16 @@ class SwarmSeat:
         return _Networks(self, local)
 
     def find_networks(self, local: NetworksBackend) -> NetworksBackend:
-        """The node's, and the swarm's if there is one."""
+        """Return the backend for the node's networks and, if it is loaded, the swarm's."""
         return self._taken.networks(local) if self._taken else local
 
     # --- what only a swarm can answer -------------------------------------------------------------
 
     @property
     def control(self) -> "Control":
-        """After `take`. Raises NotManager, WorkerOnly, Locked and others."""
+        """Return the manager's API, after `take`. Raises NotManager, WorkerOnly, Locked and
+        others.
+        """
         assert self._taken is not None
         return self._taken.api.control
 
@@ -114,12 +116,12 @@ class SwarmSeat:
         await (await self.take()).api.unlock(key)
 
     async def send(self, name: str, node: str) -> str:
-        """A copy of a volume for another node; that one's name."""
+        """Copy a volume to another node, and return that node's name."""
         return await (await self.take()).moving.send(name, node)
 
 
 class Sought:
-    """For routes of the swarm alone: asking for one takes the seat."""
+    """The backend of routes that only a swarm can answer: a request loads the swarm."""
 
     def __init__(self, seat: SwarmSeat) -> None:
         self._seat = seat
@@ -129,7 +131,7 @@ class Sought:
 
 
 class _Networks:
-    """See swarm_networks.AllNetworks; without a swarm, the node's own."""
+    """Forwards to swarm_networks.AllNetworks, or to the node's own networks without a swarm."""
 
     def __init__(self, seat: SwarmSeat, local: NetworksBackend) -> None:
         self._seat = seat

@@ -1,4 +1,4 @@
-"""What this node does as a member of a swarm: joins agent, dispatcher and orchestration.
+"""Wires agent, dispatcher and orchestration for this node's roles in a swarm.
 
     agent     runs tasks on this engine; its own manager is reached without a network
     manager   dispatcher with its routes; logs of tasks for the API (`logs`)
@@ -13,8 +13,8 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from functools import partial
 from pathlib import Path
 
-from sampan.daemon.attaching import Attaching
-from sampan.daemon.executor import EngineExecutor, described, sweep
+from sampan.daemon.attaching import ContainerAttacher
+from sampan.daemon.executor import EngineExecutor, describe_engine, sweep
 from sampan.daemon.overlay_feed import OverlayFeed
 from sampan.daemon.task_controller import TaskEngine
 from sampan.engine.events import EventLog
@@ -26,21 +26,21 @@ from sampan.lib.clock import SystemClock
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tasks import TaskGroup
 from sampan.swarm.agent.agent import Agent
-from sampan.swarm.agent.link import Link
-from sampan.swarm.agent.local import TaskFolder, TaskRecords
+from sampan.swarm.agent.link import ManagerLink
 from sampan.swarm.agent.peer_link import LocalLink, PeerManagers
 from sampan.swarm.agent.reports import Reports
+from sampan.swarm.agent.task_records import TaskFolder, TaskRecords
 from sampan.swarm.agent.worker import Worker
-from sampan.swarm.attachments import ATTACH, Attachments
-from sampan.swarm.components import components
-from sampan.swarm.control.happenings import happening
-from sampan.swarm.dispatcher.dispatcher import Dispatcher
+from sampan.swarm.attachments import ATTACH, AttachmentTasks
+from sampan.swarm.components import make_components
+from sampan.swarm.control.events import make_client_event
+from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
 from sampan.swarm.dispatcher.liveness import Claimant, Liveness
 from sampan.swarm.dispatcher.logs import LogBroker, TaskLogs
 from sampan.swarm.dispatcher.routes import OtherManager, make_dispatcher_routes
 from sampan.swarm.etcd.external import ExternalEtcd
 from sampan.swarm.image_sources import ImageSources
-from sampan.swarm.leader import Component, Routine
+from sampan.swarm.leader import Routine, SwarmComponent
 from sampan.swarm.messages import LogLine, LogOptions
 from sampan.swarm.model import Node, Task
 from sampan.swarm.node.duties import (
@@ -59,13 +59,13 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class _Managing:
-    dispatcher: Dispatcher
+    dispatcher: NodeDispatcher
     broker: LogBroker
     logs: TaskLogs
 
 
 class SwarmWork:
-    """Of one daemon. `folder` is the agent's (AgentContext.folder, known beforehand).
+    """Builds this daemon's components for each role. `folder` is the agent's folder.
 
     `system` is what the engine says of itself: set before the node starts. It can't come earlier,
     since the node's standing is a part of it.
@@ -80,9 +80,9 @@ class SwarmWork:
         self._clock = SystemClock()
         self._managing: _Managing | None = None
         self.duties = Duties(
-            manager=self._manager,
-            leader=self._leader,
-            agent=self._agent,
+            manager=self._make_manager,
+            leader=self._make_leader,
+            agent=self._make_agent,
             leave=self._leave,
             exchange=[*engine.moving.routes(), *engine.shared.routes()],
             external=external,
@@ -95,13 +95,15 @@ class SwarmWork:
         *,
         later: Callable[[Task], bool] | None = None,
     ) -> AsyncGenerator[Sequence[LogLine], None]:
-        """See control.logs.LogSource. Raises Unavailable unless this node is a manager."""
+        """Stream the logs of tasks on any node. Raises Unavailable unless this is a manager."""
         if self._managing is None:
             raise Unavailable("this manager isn't ready")
         return self._managing.logs.read(tasks, options, later=later or (lambda _: False))
 
     async def _leave(self) -> None:
-        """After the agent has ended: nothing of the swarm stays on this node."""
+        """Remove the swarm's containers, networks and files from this node, after the agent
+        ended.
+        """
         await sweep(self._engine, frozenset())
         self._engine.network.attacher = None
         self._engine.shared.managers = None
@@ -112,16 +114,19 @@ class SwarmWork:
 
     # --- the duties -------------------------------------------------------------------------------
 
-    def _manager(self, context: ManagerContext) -> ManagerSide:
+    def _make_manager(self, context: ManagerContext) -> ManagerSide:
         store = context.store
-        dispatcher = Dispatcher(
-            store, self._clock, lambda: _others(context, up=True), context.is_store_silent
+        dispatcher = NodeDispatcher(
+            store,
+            self._clock,
+            lambda: _list_other_managers(context, up=True),
+            context.is_store_silent,
         )
         broker = LogBroker(dispatcher.find_session)
-        logs = TaskLogs(store, lambda: [broker, *_others(context)])
+        logs = TaskLogs(store, lambda: [broker, *_list_other_managers(context)])
         routes = [
             *make_dispatcher_routes(dispatcher, broker),
-            *Attachments(store).routes(),
+            *AttachmentTasks(store).routes(),
             *ImageSources(store).routes(),
             *VolumePlaces(store).routes(),
             self._engine.shared.route_archives(store),
@@ -139,24 +144,27 @@ class SwarmWork:
                 self._managing = None
             await shielded(managing.dispatcher.close, what="sessions of nodes")
 
-    def _leader(self, context: ManagerContext) -> Sequence[Component]:
-        def claimants() -> list[Claimant]:
-            return [*_others(context), *([self._managing.dispatcher] if self._managing else [])]
+    def _make_leader(self, context: ManagerContext) -> Sequence[SwarmComponent]:
+        def list_claimants() -> list[Claimant]:
+            return [
+                *_list_other_managers(context),
+                *([self._managing.dispatcher] if self._managing else []),
+            ]
 
-        liveness = Liveness(context.store, self._clock, claimants)
-        return [liveness, *components(context.store, self._clock)]
+        liveness = Liveness(context.store, self._clock, list_claimants)
+        return [liveness, *make_components(context.store, self._clock)]
 
-    def _agent(self, context: AgentContext) -> Component:
+    def _make_agent(self, context: AgentContext) -> SwarmComponent:
         reports = Reports()
         network = self._engine.network
         caller = self._engine.shared.managers = self._engine.moving.member = context.caller
-        attaching = network.attacher = Attaching(partial(caller.ask, ATTACH), network)
-        description = described(self.system.info())
+        attaching = network.attacher = ContainerAttacher(partial(caller.ask, ATTACH), network)
+        description = describe_engine(self.system.info())
         node = Node(id=context.node_id, spec=NodeSpec(), description=description)
         executor = EngineExecutor(self._engine, self.system, self._feed.apply, node, attaching)
         folder = TaskFolder(context.folder / "tasks")
 
-        def own() -> Link | None:
+        def find_own_link() -> ManagerLink | None:
             managing = self._managing
             if managing is None:
                 return None
@@ -171,7 +179,7 @@ class SwarmWork:
                 clock=self._clock,
             ),
             reports=reports,
-            managers=PeerManagers(caller.client, caller.managers, own=own),
+            managers=PeerManagers(caller.client, caller.managers, own=find_own_link),
             clock=self._clock,
             data_path_addr=context.data_path_addr,
             exchange_addr=context.exchange_addr,
@@ -190,8 +198,8 @@ class SwarmWork:
             self._engine.files.close()
 
 
-def _others(context: ManagerContext, *, up: bool = False) -> list[OtherManager]:
-    """`up`: only those that aren't known to be down."""
+def _list_other_managers(context: ManagerContext, *, up: bool = False) -> list[OtherManager]:
+    """Return the other managers; with `up`, only those that aren't known to be down."""
     return [
         OtherManager(context.client, node.manager.addr)
         for node in context.store.tables.all(Node)
@@ -205,7 +213,7 @@ async def _publish_events(store: Store, events: EventLog) -> None:
     """Publish the store's changes to this manager's clients (`docker events`, scope swarm)."""
     with store.watch() as commits:
         async for commit in commits:
-            for found in filter(None, map(happening, commit.events)):
+            for found in filter(None, map(make_client_event, commit.events)):
                 time_ns = found.time_ns or gotime.now_ns()
                 events.publish(
                     found.type,

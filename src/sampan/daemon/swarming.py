@@ -37,7 +37,7 @@ INNER = re.compile(r"br-[0-9a-f]{12}|sampan[0-9a-f]*|docker0|docker_gwbridge|vir
 
 
 class Swarming:
-    """Made when this node's seat is taken (swarm_seat.py)."""
+    """All parts of this node's swarm; swarm_seat.py creates it on first use."""
 
     def __init__(
         self, core: Core, parts: Mechanisms, images: Images, containers: Containers
@@ -75,13 +75,13 @@ class Swarming:
             files,
             self._work.duties,
             core.workers,
-            lambda: _interfaces(instance),
+            lambda: _list_interfaces(instance),
             advertise=core.config.swarm_default_advertise_addr,
         )
-        self.api = SwarmApi(self._node, logs=self._work, random_name=self._random_name)
+        self.api = SwarmApi(self._node, logs=self._work, random_name=self._make_service_name)
 
     async def start(self, system: SystemInfo) -> None:
-        """Go on as the member that this node was. `system` is what it says of itself."""
+        """Resume this node's membership, if any. `system` describes the engine to managers."""
         self._work.system = system
         await self._node.start()
 
@@ -91,13 +91,13 @@ class Swarming:
     def networks(self, local: NetworksBackend) -> NetworksBackend:
         return AllNetworks(local, self.api)
 
-    def _random_name(self) -> str:
+    def _make_service_name(self) -> str:
         tables = self._node.store().tables
         return random_name(lambda name: tables.find_named(Service, name) is not None)
 
 
-def _interfaces(instance: Instance) -> Sequence[Interface]:
-    """Those that other nodes could reach."""
+def _list_interfaces(instance: Instance) -> Sequence[Interface]:
+    """Return the interfaces by which other nodes could reach this one."""
     own = (instance.veth_prefix, instance.overlay_prefix)
     with Netlink() as netlink:
         links, addresses = netlink.links(), netlink.addresses()

@@ -17,8 +17,8 @@ from collections.abc import AsyncIterator, Callable
 
 from sampan.daemon.containers import Lifecycle
 from sampan.daemon.image_sharing import SharedImages, finish_pull
-from sampan.daemon.task_payloads import Payload, PayloadFiles, payloads
-from sampan.daemon.task_renewal import replace_files, stale
+from sampan.daemon.task_payloads import Payload, PayloadFiles, render_payloads
+from sampan.daemon.task_renewal import list_stale, replace_files
 from sampan.daemon.volume_moving import MovingVolumes
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
 from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
@@ -36,7 +36,7 @@ from sampan.store.images import ImageStore
 from sampan.swarm.agent import container_spec
 from sampan.swarm.agent.container_spec import LABEL, PREDEFINED, PlacedFile
 from sampan.swarm.agent.dependencies import Dependencies
-from sampan.swarm.agent.executor import UNHEALTHY, NotYet, Observed, TaskExited, Used
+from sampan.swarm.agent.executor import UNHEALTHY, NotYet, ObservedTask, TaskExited, TaskUsage
 from sampan.swarm.agent.templates import Expander
 from sampan.swarm.model import ContainerStatus, Node, Task
 from sampan.wire.services import PortConfig
@@ -48,7 +48,7 @@ LOOK_S = 5.0  # between looks at the state, should an event be lost
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskEngine:
-    """What controllers use of the engine."""
+    """The parts of the engine that task controllers use."""
 
     lifecycle: Lifecycle
     containers: ContainerRegistry
@@ -62,7 +62,7 @@ class TaskEngine:
     workers: Workers
 
 
-class NetworkMissing(NotYet):
+class NetworkNotArrived(NotYet):
     def __init__(self, network_id: str) -> None:
         super().__init__(f"network {network_id} isn't on this node yet")
 
@@ -77,8 +77,8 @@ class StartFailed(Internal):
         super().__init__(f"starting container failed: {reason}")
 
 
-def task_id_of(container: Container) -> str:
-    """ "" for containers that are no task's, whatever their image says."""
+def get_task_id(container: Container) -> str:
+    """Return the id of the container's task, or ""; labels of its image don't count."""
     labels = container.own_labels
     is_ours = labels.get(f"{LABEL}.task.name") == container.name
     return labels.get(f"{LABEL}.task.id", "") if is_ours else ""
@@ -86,7 +86,7 @@ def task_id_of(container: Container) -> str:
 
 @dataclass(slots=True, eq=False, repr=False)
 class ContainerController:
-    """`node` gives this node as the store had it last."""
+    """Runs one task's container. `node` returns this node as managers last sent it."""
 
     engine: TaskEngine
     task: Task
@@ -97,13 +97,13 @@ class ContainerController:
     # --- prepare ----------------------------------------------------------------------------------
 
     async def prepare(self) -> None:
-        image = container_spec.container_of(self.task).Image
+        image = container_spec.get_container_spec(self.task).Image
         if self._find() is not None:
             return
         await self._pull(image)
         await self.engine.moving.fetch(self.task)
         await self._check_networks()
-        request = container_spec.create_request(
+        request = container_spec.make_create_request(
             self.task,
             self.node(),
             log_driver=self.dependencies.log_driver,
@@ -112,15 +112,20 @@ class ContainerController:
         await self.engine.lifecycle.creator.create(request, name=self.task.name)
 
     async def _place_files(self) -> list[PlacedFile]:
-        """Secrets and configs. Raises PayloadMissing while a manager hasn't sent them."""
-        return await self.engine.workers.run(self.engine.files.write, self.task.id, self._files())
+        """Write the task's secrets and configs. Raises PayloadMissing until a manager has sent
+        them.
+        """
+        return await self.engine.workers.run(
+            self.engine.files.write, self.task.id, self._render_files()
+        )
 
-    def _files(self) -> list[Payload]:
-        return payloads(self.task, self.dependencies, Expander(self.task, self.node()))
+    def _render_files(self) -> list[Payload]:
+        return render_payloads(self.task, self.dependencies, Expander(self.task, self.node()))
 
     async def _pull(self, image: str) -> None:
-        """From a node that has it, or else from its registry. A failure counts only if there is no
-        such image here, nor on a manager: then creation tells."""
+        """Fetch the image from other nodes, else its registry, else a manager. Failures are only
+        logged: creating the container reports a missing image.
+        """
         named = parse_reference(image)
         reference = named if named.digest or named.tag else named.with_tag("latest")
         is_here = await self._is_here(image)
@@ -151,14 +156,14 @@ class ContainerController:
         return True
 
     async def _check_networks(self) -> None:
-        """Tasks and networks come together, but a network may be told a moment behind."""
+        """Raise NotYet unless the task's networks and its addresses in them exist on this node."""
         for place in self.task.networks:
             if place.network_id in PREDEFINED:
                 continue
             try:
                 await self.engine.network.get(place.network_id)
             except NotFound as error:
-                raise NetworkMissing(place.network_id) from error
+                raise NetworkNotArrived(place.network_id) from error
             address = next((text for text in place.addresses if ":" not in text), "")
             if address and not await self.engine.network.has_place(
                 place.network_id, address.partition("/")[0]
@@ -171,7 +176,7 @@ class ContainerController:
         container = self._get()
         if not container.state.started_ns:
             await self._check_networks()
-            placed = self._files()
+            placed = self._render_files()
             await self._place_files()  # they don't outlive a daemon, a created container does
             await self.engine.moving.take_over(self.task)
             try:
@@ -180,7 +185,7 @@ class ContainerController:
                 pass  # somebody else was faster
             except SampanError as error:
                 raise StartFailed(error.message) from error
-            if self._files() != placed:
+            if self._render_files() != placed:
                 await self.renew()
         await self._follow(until_healthy=True)
 
@@ -188,7 +193,9 @@ class ContainerController:
         await self._follow(until_healthy=False)
 
     async def _follow(self, *, until_healthy: bool) -> None:
-        """Until it is healthy, if that is asked for, or ended."""
+        """Wait until the container ends or, if asked, is healthy; stop it if it turns unhealthy.
+        Raises TaskExited unless it ended with 0 by itself.
+        """
         cause = ""
         with self.engine.events.subscribe() as events:
             while True:
@@ -206,42 +213,44 @@ class ContainerController:
                     return
                 try:
                     async with asyncio.timeout(LOOK_S):
-                        await _next_of(events, container.id)
+                        await _wait_for_event(events, container.id)
                 except TimeoutError:
                     continue
 
-    async def used(self) -> Used:
+    async def measure_usage(self) -> TaskUsage:
         container = self._get()
         samples = self.engine.lifecycle.stats.stream(container.id, follow=False, one_shot=True)
         cpu_ns = sum([each.cpu_stats.cpu_usage.total_usage async for each in samples])
         accepted = await self.engine.workers.run(count_accepted, container.state.pid)
-        return Used(cpu_ns, accepted)
+        return TaskUsage(cpu_ns, accepted)
 
     # --- new secrets and configs ------------------------------------------------------------------
 
     async def renew(self) -> None:
-        """Looks at what the container sees: a daemon that was away has nothing else to go by."""
+        """Replace the secrets and configs that the running container sees outdated, and signal
+        it.
+        """
         async with self._renewing:
             container = self._find()
             if container is not None and container.state.running:
                 await finish(asyncio.ensure_future(self._renew(container)))
 
     async def _renew(self, container: Container) -> None:
-        found, pid, placed = self._files(), container.state.pid, self.engine.files
+        found, pid, placed = self._render_files(), container.state.pid, self.engine.files
         run = self.engine.workers.run
-        changed = await run(stale, pid, found)
-        signals = await run(placed.owed, self.task.id)
+        changed = await run(list_stale, pid, found)
+        signals = await run(placed.load_signals, self.task.id)
         if changed:
             files = await run(placed.write, self.task.id, found)
             new = (found[number].signal for number in changed)
             signals = list(dict.fromkeys(filter(None, (*signals, *new))))
-            await run(placed.owe, self.task.id, signals)
+            await run(placed.save_signals, self.task.id, signals)
             await run(replace_files, pid, [files[number] for number in changed])
             log.info(fields("task.files_renewed", task=self.task.id, count=len(changed)))
         for name in signals:
             await self.engine.lifecycle.stopper.kill(container.id, name)
         if signals:
-            await run(placed.owe, self.task.id, ())
+            await run(placed.save_signals, self.task.id, ())
 
     # --- end --------------------------------------------------------------------------------------
 
@@ -249,7 +258,7 @@ class ContainerController:
         container = self._find()
         if container is None or not container.state.running:
             return
-        grace_s = container_spec.grace_s(self.task)
+        grace_s = container_spec.get_grace_s(self.task)
         try:
             await self.engine.lifecycle.stopper.stop(container.id, grace_s)
         except (NotModified, NoSuchContainer):
@@ -264,18 +273,18 @@ class ContainerController:
                 log.debug(fields("task.container_gone", task=self.task.id))
         await self.engine.workers.run(self.engine.files.remove, self.task.id)
 
-    async def observe(self) -> Observed:
+    async def observe(self) -> ObservedTask:
         container = self._find()
         if container is None:
-            return Observed()
+            return ObservedTask()
         state = container.state
         status = ContainerStatus(
             container_id=container.id, pid=max(0, state.pid), exit_code=state.exit_code
         )
-        return Observed(status, tuple(self._given_ports(container)))
+        return ObservedTask(status, tuple(self._list_host_ports(container)))
 
-    def _given_ports(self, container: Container) -> list[PortConfig]:
-        """Host-mode ports with the numbers that they got."""
+    def _list_host_ports(self, container: Container) -> list[PortConfig]:
+        """Return the task's host-mode ports with the numbers that they got."""
         given = {
             (port.proto, port.container_port): port.host_port
             for port in container.ports
@@ -289,18 +298,18 @@ class ContainerController:
                 PublishedPort=given[port.Protocol or "tcp", port.TargetPort],
                 PublishMode="host",
             )
-            for port in container_spec.host_ports(self.task)
+            for port in container_spec.list_host_ports(self.task)
             if (port.Protocol or "tcp", port.TargetPort) in given
         ]
 
     # --- the container ----------------------------------------------------------------------------
 
     def _find(self) -> Container | None:
-        """Raises InvalidArgument when a stranger has the task's name."""
+        """Return the task's container. Raises InvalidArgument if another one has its name."""
         container = self.engine.containers.find(self.task.name)
         if container is None or container.name != self.task.name:
             return None
-        if task_id_of(container) != self.task.id:
+        if get_task_id(container) != self.task.id:
             raise InvalidArgument(f"the container name {self.task.name} is taken")
         return container
 
@@ -311,7 +320,7 @@ class ContainerController:
         return found
 
 
-async def _next_of(events: AsyncIterator[Event], identifier: str) -> None:
+async def _wait_for_event(events: AsyncIterator[Event], identifier: str) -> None:
     async for event in events:
         if event.actor_id == identifier and event.type == "container":
             return

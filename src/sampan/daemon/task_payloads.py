@@ -20,7 +20,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.linux.idmap import IdMap
 from sampan.linux.mounts import Mount, mount_one, mounts_below, unmount
-from sampan.swarm.agent.container_spec import PlacedFile, container_of, environment
+from sampan.swarm.agent.container_spec import PlacedFile, expand_environment, get_container_spec
 from sampan.swarm.agent.dependencies import Dependencies
 from sampan.swarm.agent.executor import NotYet
 from sampan.swarm.agent.templates import GOLANG, Expander
@@ -50,93 +50,97 @@ class Payload:
     signal: str = ""
 
 
-def payloads(task: Task, dependencies: Dependencies, expander: Expander) -> list[Payload]:
-    """Raises PayloadMissing, BadTemplate, InvalidArgument."""
-    return _Reading(task, dependencies, expander).all()
+def render_payloads(task: Task, dependencies: Dependencies, expander: Expander) -> list[Payload]:
+    """Return the task's secrets and configs with templates expanded. Raises PayloadMissing,
+    BadTemplate, InvalidArgument.
+    """
+    return _PayloadRenderer(task, dependencies, expander).all()
 
 
-class _Reading:
+class _PayloadRenderer:
     def __init__(self, task: Task, dependencies: Dependencies, expander: Expander) -> None:
         self._task = task
         self._dependencies = dependencies
         self._expander = expander
-        self._container = container_of(task)
+        self._container = get_container_spec(task)
 
     def all(self) -> list[Payload]:
         found = []
         for secret in self._container.Secrets or ():
             if secret.File is not None:
-                kept = self._secret(secret.SecretID, secret.SecretName)
-                target = _absolute(secret.File.Name, SECRETS)
-                found.append(self._payload(kept, secret.File, target, "secret"))
+                kept = self._get_secret(secret.SecretID, secret.SecretName)
+                target = _make_absolute(secret.File.Name, SECRETS)
+                found.append(self._make_payload(kept, secret.File, target, "secret"))
         for config in self._container.Configs or ():
             if config.File is not None:
-                text = self._config(config.ConfigID, config.ConfigName)
-                target = _absolute(config.File.Name, "/")
-                found.append(self._payload(text, config.File, target, "config"))
+                text = self._get_config(config.ConfigID, config.ConfigName)
+                target = _make_absolute(config.File.Name, "/")
+                found.append(self._make_payload(text, config.File, target, "config"))
         return found
 
-    def _payload(self, item: Secret | Config, file: FileTarget, target: str, kind: str) -> Payload:
+    def _make_payload(
+        self, item: Secret | Config, file: FileTarget, target: str, kind: str
+    ) -> Payload:
         return Payload(
             target=target,
-            content=self._content(item, kind),
-            uid=_number(file.UID, f"{kind} uid"),
-            gid=_number(file.GID, f"{kind} gid"),
+            content=self._render_content(item, kind),
+            uid=_parse_number(file.UID, f"{kind} uid"),
+            gid=_parse_number(file.GID, f"{kind} gid"),
             mode=file.Mode & 0o7777 if file.Mode else DEFAULT_MODE,
             signal=item.signal,
         )
 
-    def _content(self, item: Secret | Config, kind: str) -> bytes:
-        data = _decoded(item.spec.Data)
+    def _render_content(self, item: Secret | Config, kind: str) -> bytes:
+        data = _decode(item.spec.Data)
         templating = item.spec.Templating
         if templating is None or not templating.Name:
             return data
         if templating.Name != GOLANG:
             raise InvalidArgument(f"unrecognized template type: {templating.Name}")
-        entries = environment(self._task, self._expander) or ()
+        entries = expand_environment(self._task, self._expander) or ()
         env = dict(entry.partition("=")[::2] for entry in entries)
-        text = self._expander.payload(
+        text = self._expander.expand_payload(
             data.decode("utf-8", "surrogateescape"),
             kind,
             env=env,
-            secret=self._secret_at,
-            config=self._config_at,
+            secret=self._read_secret_at,
+            config=self._read_config_at,
         )
         return text.encode("utf-8", "surrogateescape")
 
-    def _secret(self, identifier: str, name: str) -> Secret:
+    def _get_secret(self, identifier: str, name: str) -> Secret:
         if (found := self._dependencies.secret(identifier)) is None:
             raise PayloadMissing("secret", name)
         return found
 
-    def _config(self, identifier: str, name: str) -> Config:
+    def _get_config(self, identifier: str, name: str) -> Config:
         if (found := self._dependencies.config(identifier)) is None:
             raise PayloadMissing("config", name)
         return found
 
-    def _secret_at(self, target: str) -> str | None:
+    def _read_secret_at(self, target: str) -> str | None:
         for each in self._container.Secrets or ():
             if each.File is not None and each.File.Name == target:
-                return _decoded(self._secret(each.SecretID, each.SecretName).spec.Data).decode()
+                return _decode(self._get_secret(each.SecretID, each.SecretName).spec.Data).decode()
         return None
 
-    def _config_at(self, target: str) -> str | None:
+    def _read_config_at(self, target: str) -> str | None:
         for each in self._container.Configs or ():
             if each.File is not None and each.File.Name == target:
-                return _decoded(self._config(each.ConfigID, each.ConfigName).spec.Data).decode()
+                return _decode(self._get_config(each.ConfigID, each.ConfigName).spec.Data).decode()
         return None
 
 
 class PayloadFiles:
-    """All methods block."""
+    """The files of all tasks' secrets and configs. All methods block."""
 
     def __init__(self, root: Path, ids: IdMap | None = None) -> None:
-        """`ids`: of the containers' user namespace."""
+        """`ids` maps the owners of files into the containers' user namespace."""
         self._root = root
         self._ids = ids
 
     def write(self, task_id: str, found: Sequence[Payload]) -> list[PlacedFile]:
-        """Idempotent."""
+        """Write the task's files, replacing earlier ones; mount the tmpfs first if need be."""
         if not found:
             return []
         self._ensure_mounted()
@@ -149,29 +153,28 @@ class PayloadFiles:
             for number, payload in enumerate(found)
         ]
 
-    def owe(self, task_id: str, signals: Iterable[str]) -> None:
-        """Noted where `write` was, until none are left: a daemon may be killed before it sends."""
+    def save_signals(self, task_id: str, signals: Iterable[str]) -> None:
+        """Record the signals that the container has yet to get, in case the daemon is killed."""
         (self._root / task_id / SIGNALS).write_text("\n".join(signals))
 
-    def owed(self, task_id: str) -> list[str]:
+    def load_signals(self, task_id: str) -> list[str]:
         try:
             return (self._root / task_id / SIGNALS).read_text().split()
         except FileNotFoundError:
             return []
 
     def remove(self, task_id: str) -> None:
-        """Idempotent."""
         shutil.rmtree(self._root / task_id, ignore_errors=True)
 
     def sweep(self, keep: frozenset[str]) -> None:
-        """Remove those of all other tasks."""
+        """Remove the files of all tasks except `keep`."""
         if self._is_mounted():
             for folder in self._root.iterdir():
                 if folder.name not in keep:
                     shutil.rmtree(folder, ignore_errors=True)
 
     def close(self) -> None:
-        """The tmpfs goes; containers that run keep their files, others get them anew."""
+        """Unmount the tmpfs. Running containers keep their files; others get them anew."""
         if self._is_mounted():
             unmount(self._root, lazy=True)
             self._root.rmdir()
@@ -198,18 +201,18 @@ def _write(path: Path, payload: Payload, ids: IdMap | None) -> str:
     return str(path)
 
 
-def _absolute(name: str, folder: str) -> str:
+def _make_absolute(name: str, folder: str) -> str:
     return name if name.startswith("/") else f"{folder.rstrip('/')}/{name}"
 
 
-def _number(text: str, what: str) -> int:
+def _parse_number(text: str, what: str) -> int:
     try:
         return int(text or 0)
     except ValueError as error:
         raise InvalidArgument(f"{what} {text!r} isn't a number") from error
 
 
-def _decoded(data: str) -> bytes:
+def _decode(data: str) -> bytes:
     try:
         return base64.b64decode(data, validate=True)
     except binascii.Error as error:

@@ -20,21 +20,24 @@ from sampan.linux.mounts import unmount
 from sampan.swarm.agent.container_spec import PlacedFile
 
 
-def stale(pid: int, found: Sequence[Payload]) -> list[int]:
-    """The places in `found` of those whose content the container of `pid` sees another one of."""
+def list_stale(pid: int, found: Sequence[Payload]) -> list[int]:
+    """Return the indexes of the payloads whose content differs in the container of `pid`."""
     roots: list[int] = []
     try:
         # not /proc/PID/root: the program may have gone into a folder of its own (chroot)
         _act_inside(pid, lambda: roots.append(os.open("/", os.O_PATH | os.O_CLOEXEC)))
         return [
-            number for root in roots for number, each in enumerate(found) if not _has(root, each)
+            number
+            for root in roots
+            for number, each in enumerate(found)
+            if not _has_content(root, each)
         ]
     finally:
         for root in roots:
             os.close(root)
 
 
-def _has(root: int, payload: Payload) -> bool:
+def _has_content(root: int, payload: Payload) -> bool:
     try:
         descriptor = open_regular_beneath(root, payload.target)
     except OSError:
@@ -44,7 +47,9 @@ def _has(root: int, payload: Payload) -> bool:
 
 
 def replace_files(pid: int, files: Sequence[PlacedFile]) -> None:
-    """Blocks. Raises SystemFailed; those before the one that failed are new by then."""
+    """Mount the files over their targets in the container of `pid`, one by one. Blocks. Raises
+    SystemFailed.
+    """
     trees: list[int] = []
 
     def mount() -> None:
@@ -62,7 +67,7 @@ def replace_files(pid: int, files: Sequence[PlacedFile]) -> None:
 
 
 def _act_inside(pid: int, act: Callable[[], None]) -> None:
-    """In the mount namespace of `pid`, unless that has just ended. Raises OSError."""
+    """Call `act` in the mount namespace of `pid`, unless that has ended. Raises OSError."""
     try:
         namespace = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -88,7 +93,7 @@ def _act_inside(pid: int, act: Callable[[], None]) -> None:
 
 
 def _clone(path: str) -> int:
-    """A mount of the file that is nowhere yet; nobody sees it writable."""
+    """Return a descriptor of a detached, read-only bind mount of the file."""
     flags = libc.OPEN_TREE_CLONE | libc.OPEN_TREE_CLOEXEC
     tree = libc.open_tree(libc.AT_FDCWD, path, flags)
     try:

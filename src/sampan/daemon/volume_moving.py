@@ -33,11 +33,11 @@ from sampan.swarm import volume_places
 from sampan.swarm.agent.container_spec import LABEL
 from sampan.swarm.agent.executor import NotYet
 from sampan.swarm.model import Task
-from sampan.swarm.moving import moving_volumes
-from sampan.swarm.peer.client import ManagerCaller, Unreachable
+from sampan.swarm.peer.client import ManagerCaller, NodeUnreachable
 from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
 from sampan.swarm.store.interface import OutOfDate
-from sampan.swarm.volume_places import REMOVE, Asked, Place, VolumeBusy
+from sampan.swarm.volume_moves import map_moving_volumes
+from sampan.swarm.volume_places import REMOVE, VolumeBusy, VolumePlace, VolumeQuestion
 from sampan.volumes.copies import Copies
 from sampan.volumes.model import NoSuchVolume
 from sampan.volumes.store import VolumeStore
@@ -51,7 +51,9 @@ SINCE, WHOLE = b"+", b"0"  # the first byte of an answer: whether it begins with
 
 
 class ContentAsked(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`base`: the mark of the pass that the caller has. `last`: no container may run with it."""
+    """A request for a volume's content. `base` marks the copy that the caller has already; with
+    `last`, no running container may write to the volume.
+    """
 
     volume: str
     mark: str
@@ -79,7 +81,7 @@ class NotPlain(InvalidArgument):
 
 @dataclass(slots=True, eq=False, repr=False)
 class MovingVolumes:
-    """`member`: while this node is in a swarm."""
+    """Sends and receives volumes. `member` is None outside of a swarm."""
 
     copies: Copies
     volumes: VolumeStore
@@ -93,10 +95,12 @@ class MovingVolumes:
     # --- the task's node --------------------------------------------------------------------------
 
     async def fetch(self, task: Task) -> None:
-        """What can come before the task may start. Raises NotYet, NotOurVolume, OSError."""
-        for name in moving_volumes(task):
-            with self._alone(name) as member:
-                place = await self._place(member, name, task)
+        """Copy the task's volumes here while its predecessor still runs. Raises NotYet,
+        NotOurVolume, OSError.
+        """
+        for name in map_moving_volumes(task):
+            with self._lock(name) as member:
+                place = await self._locate(member, name, task)
                 if not place.source:
                     continue  # what is here is what it begins with
                 await self._check_ours(name)
@@ -104,14 +108,14 @@ class MovingVolumes:
                     member, place, ContentAsked(volume=name, task=task.id, mark="")
                 )
                 if mark:
-                    asked = Asked(volume=name, task=task.id, mark=mark, node=place.source)
+                    asked = VolumeQuestion(volume=name, task=task.id, mark=mark, node=place.source)
                     await member.ask(volume_places.COPIED, asked)
 
     async def take_over(self, task: Task) -> None:
-        """The task's volumes are here and nobody else's. Raises NotYet, OSError."""
-        for name in moving_volumes(task):
-            with self._alone(name) as member:
-                place = await self._place(member, name, task)
+        """Fetch the last changes of the task's volumes and claim them. Raises NotYet, OSError."""
+        for name in map_moving_volumes(task):
+            with self._lock(name) as member:
+                place = await self._locate(member, name, task)
                 mark = place.mark
                 self._check_alone(name, task)
                 if place.source:
@@ -119,20 +123,20 @@ class MovingVolumes:
                     mark = await self._receive(member, place, asked)
                 await self._claim(member, name, task, place, mark)
 
-    async def _place(self, member: ManagerCaller, name: str, task: Task) -> Place:
-        place = await member.ask(volume_places.PLACE, Asked(volume=name, task=task.id))
+    async def _locate(self, member: ManagerCaller, name: str, task: Task) -> VolumePlace:
+        place = await member.ask(volume_places.PLACE, VolumeQuestion(volume=name, task=task.id))
         if place.why:
             raise NotYet(place.why)
         return place
 
     async def _claim(
-        self, member: ManagerCaller, name: str, task: Task, place: Place, mark: str
+        self, member: ManagerCaller, name: str, task: Task, place: VolumePlace, mark: str
     ) -> None:
         found = await self.workers.run(self.copies.find, name)
         is_it = found is not None and found.mark == mark
         if mark and place.mark and not is_it and await self.workers.run(self.copies.is_empty, name):
             raise NotYet(f"the copy of volume {name} that this node had is missing")
-        asked = Asked(volume=name, task=task.id, version=place.version, mark=mark)
+        asked = VolumeQuestion(volume=name, task=task.id, version=place.version, mark=mark)
         try:
             await member.ask(volume_places.CLAIM, asked)
         except OutOfDate as error:
@@ -145,8 +149,8 @@ class MovingVolumes:
         elif found is not None:
             await self.workers.run(self.copies.drop_copy, name)
 
-    async def _receive(self, member: ManagerCaller, place: Place, asked: ContentAsked) -> str:
-        """The copy's mark; "" where the source has no such volume: it begins anew."""
+    async def _receive(self, member: ManagerCaller, place: VolumePlace, asked: ContentAsked) -> str:
+        """Receive a copy and return its mark, or "" if the source has no such volume."""
         name, mark = asked.volume, secrets.token_hex(16)
         base = await self.workers.run(self.copies.base, name)
         wanted = msgspec.structs.replace(asked, mark=mark, base=base)
@@ -155,7 +159,7 @@ class MovingVolumes:
             async with member.client.download(
                 place.addr, CONTENT, wanted, server=place.source, silence_s=SILENCE_S
             ) as chunks:
-                kind, rest = await _split(chunks)
+                kind, rest = await _split_first_byte(chunks)
 
                 def read(source: Readable) -> None:
                     self.copies.receive(name, mark, base if kind == SINCE else "", source)
@@ -173,16 +177,17 @@ class MovingVolumes:
 
     def routes(self) -> list[PeerRoute]:
         return [
-            PeerRoute("POST", CONTENT, MEMBERS, self._give),
+            PeerRoute("POST", CONTENT, MEMBERS, self._serve_content),
             PeerRoute("POST", OFFER, MEMBERS, self._take_offer),
         ]
 
-    async def _give(self, call: PeerCall) -> web.StreamResponse:
-        asked, member = await call.body(ContentAsked), self._member()
+    async def _serve_content(self, call: PeerCall) -> web.StreamResponse:
+        asked, member = await call.body(ContentAsked), self._get_member()
         name = asked.volume
         if (name, call.node_id) not in self._offers:
             await member.ask(
-                volume_places.ALLOWED, Asked(volume=name, task=asked.task, node=call.node_id)
+                volume_places.ALLOWED,
+                VolumeQuestion(volume=name, task=asked.task, node=call.node_id),
             )
         volume = await self.workers.run(self.volumes.get, name)
         if volume.options:
@@ -200,29 +205,35 @@ class MovingVolumes:
             return await call.answer_stream(chunks, first=SINCE if known else WHOLE)
 
     def _check_idle(self, name: str) -> None:
-        """Raises VolumeBusy while a container runs that can write to it."""
+        """Raise VolumeBusy while a running container can write to the volume."""
         for container in self.containers.list():
-            if container.state.running and _writes(container, name):
+            if container.state.running and _can_write(container, name):
                 raise VolumeBusy(name, f"container {container.name}")
 
     def _check_alone(self, name: str, task: Task) -> None:
-        """Another task's container may still be ending here. Those that somebody runs beside the
-        service share the volume, as volumes are shared on one node."""
+        """Raise NotYet while another task's container writes to the volume; plain ones may share
+        it.
+        """
         for container in self.containers.list():
             owner = container.own_labels.get(f"{LABEL}.task.id", "")
-            if container.state.running and owner not in {"", task.id} and _writes(container, name):
+            if (
+                container.state.running
+                and owner not in {"", task.id}
+                and _can_write(container, name)
+            ):
                 raise NotYet(f"volume {name} is still in use by container {container.name}")
 
     # --- copies on demand -------------------------------------------------------------------------
 
     async def send(self, name: str, node: str) -> str:
-        """A copy for that node (name or id); its name. Raises NoSuchVolume, what managers and that
-        node say."""
-        member = self._member()
+        """Copy a volume to a node (name or id) and return the node's name. Raises NoSuchVolume, and
+        the errors of managers and of that node.
+        """
+        member = self._get_member()
         volume = await self.workers.run(self.volumes.get, name)
         if volume.options:
             raise NotPlain(name)
-        target = await member.ask(volume_places.TARGET, Asked(volume=name, node=node))
+        target = await member.ask(volume_places.TARGET, VolumeQuestion(volume=name, node=node))
         offer = (name, target.node)
         if offer in self._offers:
             raise Conflict(f"volume {name} is being sent to node {target.name} already")
@@ -235,26 +246,30 @@ class MovingVolumes:
         finally:
             self._offers.discard(offer)
         if answer.strip() != b"null":
-            raise Unreachable(target.addr, "it broke off")
+            raise NodeUnreachable(target.addr, "it broke off")
         return target.name
 
     async def _take_offer(self, call: PeerCall) -> web.StreamResponse:
         name = (await call.body(Offered)).volume
-        with self._alone(name) as member:
-            source = await member.ask(volume_places.OFFERED, Asked(volume=name, node=call.node_id))
+        with self._lock(name) as member:
+            source = await member.ask(
+                volume_places.OFFERED, VolumeQuestion(volume=name, node=call.node_id)
+            )
             await self._check_ours(name)
             self._check_idle(name)
-            place = Place(source=source.node, source_name=source.name, addr=source.addr)
+            place = VolumePlace(source=source.node, source_name=source.name, addr=source.addr)
             mark = await self._receive(member, place, ContentAsked(volume=name, mark=""))
             if not mark:
                 raise NoSuchVolume(name)
             self._check_idle(name)
             await self.workers.run(self.copies.put_in_place, name)
-            await member.ask(volume_places.COPIED, Asked(volume=name, mark=mark, node=call.node_id))
+            await member.ask(
+                volume_places.COPIED, VolumeQuestion(volume=name, mark=mark, node=call.node_id)
+            )
         return call.answer()
 
     async def _check_ours(self, name: str) -> None:
-        """A volume that only has the name isn't touched."""
+        """Raise NotOurVolume if an unrelated volume with content has the name here."""
         run = self.workers.run
         if not await run(self.copies.knows, name) and not await run(self.copies.is_empty, name):
             raise NotOurVolume(name)
@@ -262,19 +277,20 @@ class MovingVolumes:
     # --- what is left behind ----------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Call `tidy` periodically, until cancelled."""
         while True:
             await asyncio.sleep(LOOK_S)
             with suppress(Unavailable):
                 await self.tidy()
 
     async def tidy(self) -> None:
+        """Remove, or set aside, the volumes whose content has moved to another node."""
         names = await self.workers.run(self.copies.names)
         if not names or self.member is None:
             return
         for name, what in (await self.member.ask(volume_places.OUTDATED, names)).items():
             try:
-                with self._alone(name):
+                with self._lock(name):
                     self._check_idle(name)
                     await self.workers.run(self._discard, name, what)
             except (SampanError, OSError) as error:
@@ -292,22 +308,22 @@ class MovingVolumes:
         log.info(fields("volume.left", volume=name))
 
     async def leave(self) -> None:
-        """The node isn't in a swarm any more: its volumes are its own."""
+        """Forget the swarm's copies and marks; the volumes stay as the node's own."""
         self.member = None
         for name in await self.workers.run(self.copies.names):
             await self.workers.run(self.copies.forget, name)
 
     # --- inside -----------------------------------------------------------------------------------
 
-    def _member(self) -> ManagerCaller:
+    def _get_member(self) -> ManagerCaller:
         if self.member is None:
             raise Conflict("This node is not part of a swarm: volumes are sent among its nodes")
         return self.member
 
     @contextmanager
-    def _alone(self, name: str) -> Iterator[ManagerCaller]:
-        """Raises NotYet while something else is being done with the volume here."""
-        member = self._member()
+    def _lock(self, name: str) -> Iterator[ManagerCaller]:
+        """Reserve the volume for one operation. Raises NotYet while another one goes on."""
+        member = self._get_member()
         if name in self._busy:
             raise NotYet(f"volume {name} is on its way")
         self._busy.add(name)
@@ -317,12 +333,11 @@ class MovingVolumes:
             self._busy.discard(name)
 
 
-def _writes(container: Container, name: str) -> bool:
+def _can_write(container: Container, name: str) -> bool:
     return any(one.type == "volume" and one.name == name and one.rw for one in container.mounts)
 
 
-async def _split(chunks: AsyncIterator[bytes]) -> tuple[bytes, AsyncIterator[bytes]]:
-    """The first byte, and the rest."""
+async def _split_first_byte(chunks: AsyncIterator[bytes]) -> tuple[bytes, AsyncIterator[bytes]]:
     first = await anext(chunks, b"")
 
     async def rest() -> AsyncIterator[bytes]:

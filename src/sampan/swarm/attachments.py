@@ -15,7 +15,7 @@ task. Only networks made attachable may be asked for.
 import msgspec
 
 from sampan.errors import Denied, NotFound
-from sampan.swarm.model import Network, Task, TaskStatus, new_id
+from sampan.swarm.model import Network, Task, TaskStatus, generate_id
 from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.peer.server import PeerRoute
 from sampan.swarm.states import TaskState, has_ended
@@ -24,7 +24,7 @@ from sampan.wire.services import AttachedContainer, NetworkAttachmentConfig, Tas
 
 
 class AttachmentWanted(msgspec.Struct, frozen=True, kw_only=True):
-    """`network` is an id or a name; `names` what the container is to be called in it."""
+    """A container's request to join a network (id or name), with its names in that network."""
 
     network: str
     container_id: str
@@ -42,28 +42,30 @@ class NotAttachable(Denied):
         )
 
 
-class Attachments:
-    """On every manager."""
+class AttachmentTasks:
+    """Creates attachment tasks, on every manager."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
 
     async def attach(self, node_id: str, wanted: AttachmentWanted) -> str:
-        """The task's id. Raises NotFound, NotAttachable."""
+        """Return the id of the container's attachment task, creating it if need be. Raises
+        NotFound, NotAttachable.
+        """
         tables = self._store.tables
         network = tables.find(Network, wanted.network) or tables.find_named(Network, wanted.network)
         if network is None:
             raise NotFound(f"network {wanted.network} not found")
         if not network.attachable:
             raise NotAttachable(network.name)
-        found = self._present(node_id, wanted.container_id, network.id)
+        found = self._find_task(node_id, wanted.container_id, network.id)
         if found is not None:
             return found.id
-        task = _new_task(node_id, network, wanted)
+        task = _make_task(node_id, network, wanted)
         await self._store.apply(Create(task))
         return task.id
 
-    def _present(self, node_id: str, container_id: str, network_id: str) -> Task | None:
+    def _find_task(self, node_id: str, container_id: str, network_id: str) -> Task | None:
         for task in self._store.tables.tasks_on(node_id):
             attached = task.spec.NetworkAttachmentSpec
             if attached is None or attached.ContainerID != container_id:
@@ -78,10 +80,10 @@ class Attachments:
         return [ATTACH.route(self.attach)]
 
 
-def _new_task(node_id: str, network: Network, wanted: AttachmentWanted) -> Task:
+def _make_task(node_id: str, network: Network, wanted: AttachmentWanted) -> Task:
     place = NetworkAttachmentConfig(Target=network.id, Aliases=list(wanted.names) or None)
     return Task(
-        id=new_id(),
+        id=generate_id(),
         spec=TaskSpec(
             NetworkAttachmentSpec=AttachedContainer(ContainerID=wanted.container_id),
             Networks=[place],

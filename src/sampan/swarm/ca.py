@@ -34,8 +34,8 @@ class BadRequest(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
-    """Whom a certificate means."""
+class NodeSubject:
+    """The node, role and cluster that a certificate names."""
 
     node_id: str
     role: str
@@ -44,36 +44,38 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class KeyPair:
-    """PEM texts. A CA's, or a node's: then `certificate` may carry intermediates behind it."""
+    """A certificate and its key as PEM. A node's `certificate` may be followed by intermediates."""
 
     certificate: bytes
     key: bytes
 
 
-def new_key() -> bytes:
-    """A private key, PKCS#8 PEM."""
-    return _pem_of(ec.generate_private_key(ec.SECP256R1()))
+def generate_key() -> bytes:
+    """Return a new private key as PKCS#8 PEM."""
+    return _encode_key(ec.generate_private_key(ec.SECP256R1()))
 
 
-def new_root(now: datetime | None = None) -> KeyPair:
-    """A self-signed root."""
+def generate_root(now: datetime | None = None) -> KeyPair:
+    """Return a new self-signed root."""
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "swarm-ca")])
-    return _self_signed(ec.generate_private_key(ec.SECP256R1()), name, now)
+    return _sign_itself(ec.generate_private_key(ec.SECP256R1()), name, now)
 
 
-def named_as(root: KeyPair, cross: bytes) -> KeyPair:
-    """A root of ours with the very bytes of the name that it has in another CA's certificate of it:
-    Go compares them, and there are several ways to write one text."""
+def rename_root(root: KeyPair, cross: bytes) -> KeyPair:
+    """Sign the root anew with the exact bytes of the subject in `cross`: Go compares bytes, and one
+    name has several encodings.
+    """
     name = x509.load_pem_x509_certificate(cross).subject
-    return _self_signed(_load_key(root.key), name, None)
+    return _sign_itself(_load_key(root.key), name, None)
 
 
 def has_name_of(root: bytes, cross: bytes) -> bool:
+    """Return whether both certificates have the same subject, byte for byte."""
     one, other = (x509.load_pem_x509_certificate(each).subject for each in (root, cross))
     return one.public_bytes() == other.public_bytes()
 
 
-def _self_signed(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: datetime | None) -> KeyPair:
+def _sign_itself(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: datetime | None) -> KeyPair:
     begin = (now or datetime.now(UTC)) - CLOCK_SKEW
     certificate = (
         x509.CertificateBuilder()
@@ -84,15 +86,15 @@ def _self_signed(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: datetime
         .not_valid_before(begin)
         .not_valid_after(begin + ROOT_LIFE)
         .add_extension(x509.BasicConstraints(ca=True, path_length=1), critical=True)
-        .add_extension(_usage(signs_certificates=True), critical=True)
+        .add_extension(_make_usage(signs_certificates=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .sign(key, hashes.SHA256())
     )
-    return KeyPair(certificate.public_bytes(serialization.Encoding.PEM), _pem_of(key))
+    return KeyPair(certificate.public_bytes(serialization.Encoding.PEM), _encode_key(key))
 
 
-def root_from(certificate: str, key: str) -> KeyPair:
-    """A root of the user's. Raises InvalidArgument."""
+def parse_root(certificate: str, key: str) -> KeyPair:
+    """Return a user's root after checking that the key belongs to it. Raises InvalidArgument."""
     try:
         root = x509.load_pem_x509_certificate(certificate.encode())
         private = _load_key(key.encode())
@@ -100,11 +102,11 @@ def root_from(certificate: str, key: str) -> KeyPair:
         raise InvalidArgument("could not parse the signing CA's certificate and key") from error
     if root.public_key() != private.public_key():
         raise InvalidArgument("the signing CA's key doesn't belong to its certificate")
-    return KeyPair(certificate.encode(), _pem_of(private))
+    return KeyPair(certificate.encode(), _encode_key(private))
 
 
 def cross_sign(root: KeyPair, other_certificate: bytes) -> bytes:
-    """The other root as an intermediate: who trusts this root then trusts the other's leaves."""
+    """Sign another root as an intermediate, so that trusting `root` covers its certificates."""
     issuer = x509.load_pem_x509_certificate(root.certificate)
     other = x509.load_pem_x509_certificate(other_certificate)
     builder = (
@@ -120,13 +122,13 @@ def cross_sign(root: KeyPair, other_certificate: bytes) -> bytes:
         if not isinstance(extension.value, x509.AuthorityKeyIdentifier):
             builder = builder.add_extension(extension.value, critical=extension.critical)
     # all roots have one name: without this it would look as if it had signed itself
-    builder = builder.add_extension(_authority(issuer), critical=False)
+    builder = builder.add_extension(_make_authority_id(issuer), critical=False)
     signed = builder.sign(_load_key(root.key), hashes.SHA256())
     return signed.public_bytes(serialization.Encoding.PEM)
 
 
-def request_key(csr: bytes) -> bytes:
-    """DER of the public key that a request is for. Raises BadRequest."""
+def read_request_key(csr: bytes) -> bytes:
+    """Return the public key of a certificate request as DER. Raises BadRequest."""
     try:
         public = x509.load_pem_x509_csr(csr).public_key()
     except ValueError as error:
@@ -136,8 +138,8 @@ def request_key(csr: bytes) -> bytes:
     )
 
 
-def request(key: bytes) -> bytes:
-    """A PEM request for a certificate; the CA decides on all names in it."""
+def make_request(key: bytes) -> bytes:
+    """Return a PEM certificate request without names: the CA chooses them."""
     private = _load_key(key)
     builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
     return builder.sign(private, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
@@ -146,13 +148,13 @@ def request(key: bytes) -> bytes:
 def sign(
     root: KeyPair,
     csr: bytes,
-    identity: Identity,
+    identity: NodeSubject,
     *,
     life: timedelta = DEFAULT_LIFE,
     addresses: tuple[str, ...] = (),
     now: datetime | None = None,
 ) -> bytes:
-    """The certificate for a request, as PEM. Raises BadRequest."""
+    """Issue a node's certificate for a request, as PEM. Raises BadRequest."""
     try:
         wanted = x509.load_pem_x509_csr(csr)
         if not wanted.is_signature_valid:
@@ -182,35 +184,35 @@ def sign(
         .not_valid_before(begin)
         .not_valid_after(end)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(_usage(signs_certificates=False), critical=True)
+        .add_extension(_make_usage(signs_certificates=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(both), critical=False)
-        .add_extension(_names(identity, addresses), critical=False)
-        .add_extension(_authority(issuer), critical=False)  # tells roots of one name apart
+        .add_extension(_make_names(identity, addresses), critical=False)
+        .add_extension(_make_authority_id(issuer), critical=False)  # tells roots of one name apart
     )
     signed = builder.sign(_load_key(root.key), hashes.SHA256())
     return signed.public_bytes(serialization.Encoding.PEM)
 
 
-def identity_of(certificate: bytes) -> Identity:
-    """Raises InvalidArgument for a certificate that isn't a member's. Checks no signature."""
+def read_identity(certificate: bytes) -> NodeSubject:
+    """Return whom a certificate names, checking no signature. Raises InvalidArgument."""
     subject = x509.load_pem_x509_certificate(certificate).subject
     roles = {unit: role for role, unit in ROLES.items()}
     try:
-        return Identity(
-            node_id=_text(subject, NameOID.COMMON_NAME),
-            role=roles[_text(subject, NameOID.ORGANIZATIONAL_UNIT_NAME)],
-            cluster_id=_text(subject, NameOID.ORGANIZATION_NAME),
+        return NodeSubject(
+            node_id=_read_attribute(subject, NameOID.COMMON_NAME),
+            role=roles[_read_attribute(subject, NameOID.ORGANIZATIONAL_UNIT_NAME)],
+            cluster_id=_read_attribute(subject, NameOID.ORGANIZATION_NAME),
         )
     except (KeyError, IndexError) as error:
         raise InvalidArgument("not the certificate of a member of a swarm") from error
 
 
-def is_answer(certificate: bytes, csr: bytes, identity: Identity, root: bytes) -> bool:
-    """Whether somebody else's CA has signed what was asked for."""
+def is_answer(certificate: bytes, csr: bytes, identity: NodeSubject, root: bytes) -> bool:
+    """Return whether the certificate has the requested key and identity and is signed by `root`."""
     try:
         found = x509.load_pem_x509_certificate(certificate)
         return (
-            identity_of(certificate) == identity
+            read_identity(certificate) == identity
             and found.public_key() == x509.load_pem_x509_csr(csr).public_key()
             and is_signed_by(certificate, root)
         )
@@ -218,10 +220,9 @@ def is_answer(certificate: bytes, csr: bytes, identity: Identity, root: bytes) -
         return False
 
 
-def root_request(root: KeyPair) -> tuple[bytes, str, bytes]:
-    """To have a root signed by another CA: its request, common name, and basic constraints (DER).
-
-    Raises InvalidArgument for a root without a key.
+def make_root_request(root: KeyPair) -> tuple[bytes, str, bytes]:
+    """Return the request, common name and basic constraints (DER) with which another CA can sign
+    the root. Raises InvalidArgument for a root without a key.
     """
     certificate = x509.load_pem_x509_certificate(root.certificate)
     key = _load_key(root.key)
@@ -229,11 +230,15 @@ def root_request(root: KeyPair) -> tuple[bytes, str, bytes]:
     constraints = certificate.extensions.get_extension_for_class(x509.BasicConstraints).value
     builder = builder.add_extension(constraints, critical=True)
     request = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
-    return request, _text(certificate.subject, NameOID.COMMON_NAME), constraints.public_bytes()
+    return (
+        request,
+        _read_attribute(certificate.subject, NameOID.COMMON_NAME),
+        constraints.public_bytes(),
+    )
 
 
 def is_authority(certificate: bytes, other: bytes) -> bool:
-    """Whether it may sign, and has the key of `other`."""
+    """Return whether the certificate may sign others and has the key of `other`."""
     try:
         found = x509.load_pem_x509_certificate(certificate)
         constraints = found.extensions.get_extension_for_class(x509.BasicConstraints)
@@ -243,8 +248,8 @@ def is_authority(certificate: bytes, other: bytes) -> bool:
     return constraints.value.ca and found.public_key() == own
 
 
-def normal(certificate: str) -> str:
-    """The first certificate of a PEM text, written in one way. Raises InvalidArgument."""
+def normalize(certificate: str) -> str:
+    """Return the first certificate of a PEM text in canonical form. Raises InvalidArgument."""
     try:
         found = x509.load_pem_x509_certificate(certificate.encode())
     except ValueError as error:
@@ -253,7 +258,7 @@ def normal(certificate: str) -> str:
 
 
 def is_signed_by(certificate: bytes, root_certificate: bytes) -> bool:
-    """Directly, by a root that is the only or the first one in its PEM text."""
+    """Return whether the first root in `root_certificate` signed the certificate directly."""
     found = x509.load_pem_x509_certificate(certificate)
     root = x509.load_pem_x509_certificate(root_certificate)
     try:
@@ -263,20 +268,20 @@ def is_signed_by(certificate: bytes, root_certificate: bytes) -> bool:
     return True
 
 
-def renew_at(certificate: bytes, chance: random.Random) -> datetime:
-    """When to ask for the next one."""
+def choose_renewal(certificate: bytes, chance: random.Random) -> datetime:
+    """Return a random moment between half and four fifths of the certificate's life."""
     found = x509.load_pem_x509_certificate(certificate)
     begin = found.not_valid_before_utc + CLOCK_SKEW
     life = found.not_valid_after_utc - begin
     return begin + life * chance.uniform(0.5, 0.8)
 
 
-def expires_at(certificate: bytes) -> datetime:
+def read_expiry(certificate: bytes) -> datetime:
     return x509.load_pem_x509_certificate(certificate).not_valid_after_utc
 
 
-def shown(root_certificate: bytes) -> tuple[str, str]:
-    """Subject and public key as the API's TLSInfo has them: base64 of the DER of each."""
+def describe_root(root_certificate: bytes) -> tuple[str, str]:
+    """Return subject and public key as the API's TLSInfo has them: base64 of their DER."""
     root = x509.load_pem_x509_certificate(root_certificate)
     public = root.public_key().public_bytes(
         serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
@@ -287,7 +292,7 @@ def shown(root_certificate: bytes) -> tuple[str, str]:
     )
 
 
-def _names(identity: Identity, addresses: tuple[str, ...]) -> x509.SubjectAlternativeName:
+def _make_names(identity: NodeSubject, addresses: tuple[str, ...]) -> x509.SubjectAlternativeName:
     names: list[x509.GeneralName] = [
         x509.DNSName(identity.node_id),
         x509.DNSName(ROLES[identity.role]),
@@ -301,7 +306,7 @@ def _names(identity: Identity, addresses: tuple[str, ...]) -> x509.SubjectAltern
     return x509.SubjectAlternativeName(names)
 
 
-def _authority(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
+def _make_authority_id(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
     try:
         found = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
     except x509.ExtensionNotFound:
@@ -311,7 +316,7 @@ def _authority(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
     return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(found.value)
 
 
-def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
+def _make_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=True,
         key_cert_sign=signs_certificates,
@@ -325,7 +330,7 @@ def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
     )
 
 
-def _text(name: x509.Name, kind: x509.ObjectIdentifier) -> str:
+def _read_attribute(name: x509.Name, kind: x509.ObjectIdentifier) -> str:
     return str(name.get_attributes_for_oid(kind)[0].value)
 
 
@@ -336,7 +341,7 @@ def _load_key(key: bytes) -> ec.EllipticCurvePrivateKey:
     return found
 
 
-def _pem_of(key: ec.EllipticCurvePrivateKey) -> bytes:
+def _encode_key(key: ec.EllipticCurvePrivateKey) -> bytes:
     return key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,

@@ -1,4 +1,4 @@
-"""What the leader runs besides the dispatcher: allocator, scheduler, orchestrators, reapers.
+"""The leader's components: allocator, scheduler, orchestrators and reapers.
 
     service --orchestrators--> task new --allocator--> pending --scheduler--> assigned --> agents
                    ^                                                             |
@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from sampan.lib.clock import Clock
 from sampan.swarm.allocator.allocator import Allocator
-from sampan.swarm.leader import Component
+from sampan.swarm.leader import SwarmComponent
 from sampan.swarm.orchestrator.autoscaler import Autoscaler
 from sampan.swarm.orchestrator.enforcer import ConstraintEnforcer
 from sampan.swarm.orchestrator.global_ import GlobalServices
@@ -27,15 +27,15 @@ from sampan.swarm.orchestrator.rebalance import Rebalancer
 from sampan.swarm.orchestrator.replicated import ReplicatedServices
 from sampan.swarm.orchestrator.restart import Restarter
 from sampan.swarm.orchestrator.scheduled import ScheduledJobs
-from sampan.swarm.orchestrator.starter import Starter
+from sampan.swarm.orchestrator.starter import TaskStarter
 from sampan.swarm.orchestrator.update import Updates
 from sampan.swarm.scheduler.scheduler import Scheduler
 from sampan.swarm.store.interface import Store
 
 
-def components(store: Store, clock: Clock) -> Sequence[Component]:
-    """Fresh ones, for one term of leadership."""
-    starter = Starter(store, clock)
+def make_components(store: Store, clock: Clock) -> Sequence[SwarmComponent]:
+    """Return new components for one term of leadership."""
+    starter = TaskStarter(store, clock)
     updates = Updates(store, clock, starter)
     return (
         Allocator(store, clock),

@@ -1,4 +1,4 @@
-"""Which nodes have the image of a task: on every manager, read off the tasks.
+"""Finds the nodes that have a task's image; every manager derives that from the tasks.
 
     somebody has it already                  any of these
     several nodes need it at the same time   the first fetches it from its registry, the others wait
@@ -16,46 +16,47 @@ import msgspec
 
 from sampan.errors import Denied
 from sampan.oci.reference import parse_reference
-from sampan.swarm.agent.container_spec import container_of
+from sampan.swarm.agent.container_spec import get_container_spec
 from sampan.swarm.model import Node, Service, Task
-from sampan.swarm.moving import exchange_of
 from sampan.swarm.orchestrator.tasks import is_wanted
 from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.peer.server import PeerRoute
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import ObjectMissing, Store
 from sampan.swarm.store.tables import Tables
+from sampan.swarm.volume_moves import get_exchange_address
 
 MOST = 3  # to try before the registry
 
 
 class ImageAsked(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`node`: for whom another one asks."""
+    """A question about a task's image. `node` is set when one node asks on behalf of another."""
 
     task: str
     node: str = ""
 
 
-class Source(msgspec.Struct, frozen=True, kw_only=True):
+class ImageHolder(msgspec.Struct, frozen=True, kw_only=True):
     node: str
     addr: str
 
 
-class Sources(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """None: the registry. `soon`: they are just getting it."""
+class ImageSourceList(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The nodes to fetch from; none means the registry. `soon`: they are still fetching it."""
 
-    nodes: tuple[Source, ...] = ()
+    nodes: tuple[ImageHolder, ...] = ()
     soon: bool = False
 
 
-SOURCES = PeerMethod("/images/sources", ImageAsked, Sources)
+SOURCES = PeerMethod("/images/sources", ImageAsked, ImageSourceList)
 ALLOWED = PeerMethod("/images/allowed", ImageAsked, str)
 
 
-def sources_of(tables: Tables, task: Task) -> Sources:
-    having: dict[str, Source] = {}
-    getting: list[tuple[int, str, Source]] = []
-    for other, source in _others(tables, task):
+def find_sources(tables: Tables, task: Task) -> ImageSourceList:
+    """Return some nodes that have the task's image, or the node that fetches it first."""
+    having: dict[str, ImageHolder] = {}
+    getting: list[tuple[int, str, ImageHolder]] = []
+    for other, source in _list_holders(tables, task):
         if _has_image(other):
             having[source.node] = source
         elif is_wanted(other) and TaskState.ASSIGNED <= other.status.state < TaskState.READY:
@@ -63,31 +64,31 @@ def sources_of(tables: Tables, task: Task) -> Sources:
     having.pop(task.node_id, None)
     if having:
         found = list(having.values())
-        return Sources(nodes=tuple(random.sample(found, min(MOST, len(found)))))
+        return ImageSourceList(nodes=tuple(random.sample(found, min(MOST, len(found)))))
     first = min(getting, default=None, key=lambda each: each[:2])
     if first is None or first[2].node == task.node_id:
-        return Sources()
-    return Sources(nodes=(first[2],), soon=True)
+        return ImageSourceList()
+    return ImageSourceList(nodes=(first[2],), soon=True)
 
 
-def _others(tables: Tables, task: Task) -> Iterator[tuple[Task, Source]]:
-    """Tasks with the same image, itself among them, whose nodes can give it."""
-    image = container_of(task).Image
+def _list_holders(tables: Tables, task: Task) -> Iterator[tuple[Task, ImageHolder]]:
+    """Yield the tasks with the same image, `task` included, whose nodes can serve images."""
+    image = get_container_spec(task).Image
     fixed = parse_reference(image).digest is not None
-    own_auth = _auth(tables, task)
+    own_auth = _get_auth(tables, task)
     for other in tables.all(Task) if fixed else tables.tasks_of(task.service_id):
         container = other.spec.ContainerSpec
         if container is None or container.Image != image:
             continue
         is_same = other.service_id == task.service_id
-        if not is_same and _auth(tables, other) not in {"", own_auth}:
+        if not is_same and _get_auth(tables, other) not in {"", own_auth}:
             continue
         if not fixed and other.spec_version != task.spec_version:
             continue  # a tag may mean something else by now
         node = tables.find(Node, other.node_id)
-        if node is None or node.status.state == NodeState.DOWN or not exchange_of(node):
+        if node is None or node.status.state == NodeState.DOWN or not get_exchange_address(node):
             continue
-        yield other, Source(node=node.id, addr=exchange_of(node))
+        yield other, ImageHolder(node=node.id, addr=get_exchange_address(node))
 
 
 def _has_image(task: Task) -> bool:
@@ -96,11 +97,8 @@ def _has_image(task: Task) -> bool:
 
 
 def check_private(tables: Tables, task: Task) -> None:
-    """An image for which other services have credentials goes to nobody without the same.
-
-    Raises Denied.
-    """
-    image, own = container_of(task).Image, _auth(tables, task)
+    """Raise Denied if other services have credentials for the image and this one has others."""
+    image, own = get_container_spec(task).Image, _get_auth(tables, task)
     known = {
         service.registry_auth
         for service in tables.all(Service)
@@ -110,7 +108,7 @@ def check_private(tables: Tables, task: Task) -> None:
         raise Denied(f"{image} is private: its service has no credentials for it")
 
 
-def _auth(tables: Tables, task: Task) -> str:
+def _get_auth(tables: Tables, task: Task) -> str:
     service = tables.find(Service, task.service_id)
     return service.registry_auth if service is not None else ""
 
@@ -127,21 +125,28 @@ class ImageSources:
     def __init__(self, store: Store) -> None:
         self._store = store
 
-    def find(self, node_id: str, asked: ImageAsked) -> Sources:
-        """Raises ObjectMissing for what isn't the caller's task."""
-        return sources_of(self._store.tables, get_task_on(self._store.tables, node_id, asked.task))
+    def find(self, node_id: str, asked: ImageAsked) -> ImageSourceList:
+        """Return the sources for one of the caller's tasks. Raises ObjectMissing for other
+        tasks.
+        """
+        return find_sources(
+            self._store.tables, get_task_on(self._store.tables, node_id, asked.task)
+        )
 
-    def image_for(self, source_id: str, asked: ImageAsked) -> str:
-        """The image that `asked.node` may have from the caller. Raises Denied."""
+    def get_allowed_image(self, source_id: str, asked: ImageAsked) -> str:
+        """Return the image that `asked.node` may fetch from the caller. Raises Denied."""
         try:
             task = get_task_on(self._store.tables, asked.node, asked.task)
         except ObjectMissing as error:
             raise Denied(f"node {asked.node} has no such task") from error
         if not is_wanted(task) or all(
-            source.node != source_id for _, source in _others(self._store.tables, task)
+            source.node != source_id for _, source in _list_holders(self._store.tables, task)
         ):
             raise Denied(f"node {asked.node} has its image from elsewhere")
-        return container_of(task).Image
+        return get_container_spec(task).Image
 
     def routes(self) -> list[PeerRoute]:
-        return [SOURCES.route(self.find), ALLOWED.route(self.image_for, before=self._store.refresh)]
+        return [
+            SOURCES.route(self.find),
+            ALLOWED.route(self.get_allowed_image, before=self._store.refresh),
+        ]

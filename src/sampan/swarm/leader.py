@@ -1,4 +1,4 @@
-"""Which manager leads, and what only that one does.
+"""Follows which manager leads, and runs the leader's components there.
 
 The leader is the manager whose etcd member leads: asked of the own member ten times a second. Where
 the etcd isn't the managers' own, it is the one that etcd.election chose. Its components
@@ -21,7 +21,7 @@ from sampan.lib.clock import NANOS
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent
-from sampan.swarm.etcd.members import Roster, Status
+from sampan.swarm.etcd.members import EtcdStatus, Roster
 from sampan.swarm.reconciler import Reconciler
 
 log = logging.getLogger(__name__)
@@ -31,7 +31,7 @@ STOP_S = 15.0  # for all components to end; etcd is given 5
 STUCK_NS = 60 * NANOS
 
 
-class Component(Protocol):
+class SwarmComponent(Protocol):
     async def run(self) -> None:
         """Work until cancelled. A component that raises is logged and started again."""
 
@@ -52,14 +52,14 @@ class Crew:
 
     def __init__(self) -> None:
         self._tasks: list[asyncio.Task[None]] = []
-        self._components: list[Component] = []
+        self._components: list[SwarmComponent] = []
 
-    def start(self, components: Sequence[Component]) -> None:
+    def start(self, components: Sequence[SwarmComponent]) -> None:
         loop = asyncio.get_running_loop()
         self._components += components
         for component in components:
             name = component.name if isinstance(component, Routine) else type(component).__name__
-            self._tasks.append(loop.create_task(_kept(component, name), name=name))
+            self._tasks.append(loop.create_task(_keep_running(component, name), name=name))
 
     async def stop(self) -> None:
         """End all components. Those that don't end in time are named in the log and left."""
@@ -73,14 +73,14 @@ class Crew:
                 task.cancel()
 
     def find_stuck(self) -> str:
-        """The name of a component that makes no progress; "" if there is none."""
+        """Return the name of a component that makes no progress, or ""."""
         for one in self._components:
             if isinstance(one, Reconciler) and one.stuck_ns > STUCK_NS:
                 return type(one).__name__
         return ""
 
 
-async def _kept(component: Component, name: str) -> None:
+async def _keep_running(component: SwarmComponent, name: str) -> None:
     while True:
         try:
             await component.run()
@@ -93,15 +93,15 @@ async def _kept(component: Component, name: str) -> None:
 
 
 class Leadership:
-    """`status` is the own member's last answer; None while it gives none."""
+    """Starts and stops the leader's components. `status` is None while etcd doesn't answer."""
 
     def __init__(
         self,
         members: Roster,
-        components: Callable[[], Sequence[Component]],
+        components: Callable[[], Sequence[SwarmComponent]],
         hand_over: Callable[[], Awaitable[None]],
     ) -> None:
-        self.status: Status | None = None
+        self.status: EtcdStatus | None = None
         self._members = members
         self._components = components
         self._hand_over = hand_over
@@ -112,7 +112,7 @@ class Leadership:
 
     @property
     def leader(self) -> str:
-        """The member that leads, "" while there's none."""
+        """Return the id of the member that leads, or "" while there is none."""
         return self.status.leader if self.status else ""
 
     async def run(self) -> None:

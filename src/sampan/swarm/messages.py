@@ -1,4 +1,4 @@
-"""What a manager and the agent of a node tell each other.
+"""The messages between a manager and the agent of a node.
 
     agent                                  manager
       | -- Hello ----------------------------> |   opens a session
@@ -19,15 +19,16 @@ from sampan.swarm.networkstate import NodeNetworks
 from sampan.wire.services import DriverConfig
 
 
-class Message(
+class DownMessage(
     msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="kind", tag=str.lower
 ):
-    """Downwards."""
+    """A message from the manager to the agent."""
 
 
 class Hello(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`revision` is the newest of the store that the agent has been told of: a manager whose
-    replica is older must not tell it what to run."""
+    """Opens a session. `revision` is the newest that the agent knows: a manager with an older
+    replica must not tell it what to run.
+    """
 
     description: NodeDescription
     revision: int = 0
@@ -36,27 +37,27 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     exchange_addr: str = ""  # where it serves other nodes while it is a worker
 
 
-class Welcome(Message, frozen=True, kw_only=True):
-    """`period_ns` is the time between two heartbeats."""
+class Welcome(DownMessage, frozen=True, kw_only=True):
+    """The first message of a session. `period_ns` is the time between two heartbeats."""
 
     session: str
     period_ns: int
 
 
-class Myself(Message, frozen=True, kw_only=True):
+class Myself(DownMessage, frozen=True, kw_only=True):
     """The node as the store has it."""
 
     node: Node
 
 
-class Managers(Message, frozen=True, kw_only=True):
-    """Where managers listen, host:port."""
+class ManagerAddresses(DownMessage, frozen=True, kw_only=True):
+    """The addresses of all managers, as host:port."""
 
     addresses: tuple[str, ...]
 
 
-class Assigned(Message, frozen=True, kw_only=True, omit_defaults=True):
-    """What the node shall run, or how that changed.
+class Assigned(DownMessage, frozen=True, kw_only=True, omit_defaults=True):
+    """The tasks that the node shall run, or the changes to them.
 
     `complete`: tasks, secrets and configs that aren't named are none of the node's any more.
     `networks` None: as before. `credentials`: the registry credentials of services, by id, as
@@ -77,7 +78,7 @@ class Assigned(Message, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class LogOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`tail` None means all; times in nanoseconds, 0 for no bound."""
+    """Selects log records. `tail` None means all; times are nanoseconds, 0 for no bound."""
 
     stdout: bool = True
     stderr: bool = True
@@ -87,7 +88,7 @@ class LogOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     until_ns: int = 0
 
 
-class LogsWanted(Message, frozen=True, kw_only=True):
+class LogsWanted(DownMessage, frozen=True, kw_only=True):
     """Tasks of this node whose logs somebody reads, under a subscription's id."""
 
     subscription: str
@@ -95,31 +96,39 @@ class LogsWanted(Message, frozen=True, kw_only=True):
     options: LogOptions
 
 
-class LogsUnwanted(Message, frozen=True, kw_only=True):
+class LogsUnwanted(DownMessage, frozen=True, kw_only=True):
     subscription: str
 
 
-class Alive(Message, frozen=True, kw_only=True):
-    """Nothing: keeps the stream from looking dead."""
+class Alive(DownMessage, frozen=True, kw_only=True):
+    """A keepalive."""
 
 
-class Barrier(Message, frozen=True, kw_only=True):
-    """To be acknowledged when all that was said before it has been carried out."""
+class Barrier(DownMessage, frozen=True, kw_only=True):
+    """A marker that the agent acknowledges when it has carried out all earlier messages."""
 
     number: int
 
 
-class Goodbye(Message, frozen=True, kw_only=True):
+class Goodbye(DownMessage, frozen=True, kw_only=True):
     """The manager stops: go to another one."""
 
 
 Down = (
-    Welcome | Myself | Managers | Assigned | LogsWanted | LogsUnwanted | Alive | Barrier | Goodbye
+    Welcome
+    | Myself
+    | ManagerAddresses
+    | Assigned
+    | LogsWanted
+    | LogsUnwanted
+    | Alive
+    | Barrier
+    | Goodbye
 )
 
 
-class Report(msgspec.Struct, frozen=True, kw_only=True):
-    """What became of a task."""
+class TaskReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The new status of a task."""
 
     task_id: str
     status: TaskStatus
@@ -136,7 +145,7 @@ class LogLine(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class LogLines(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`ended`: nothing more comes from this node; `errors` says why where it isn't the end."""
+    """A batch of a subscription. `ended` marks the node's last; `errors` names unreadable logs."""
 
     subscription: str
     lines: tuple[LogLine, ...] = ()

@@ -38,8 +38,8 @@ DEFAULT_POOLS = ("10.0.0.0/8",)
 DEFAULT_SIZE, DOCKERS_SIZE = 20, 24  # prefix lengths of new networks
 
 
-def base36(number: int, width: int) -> str:
-    """`number` in base 36, padded with zeros on the left."""
+def encode_base36(number: int, width: int) -> str:
+    """Return `number` in base 36, padded with zeros on the left."""
     digits = []
     while number:
         number, digit = divmod(number, 36)
@@ -47,13 +47,13 @@ def base36(number: int, width: int) -> str:
     return "".join(reversed(digits)).rjust(width, "0")
 
 
-def new_id() -> str:
-    """25 base-36 characters from 128 random bits."""
-    return base36(secrets.randbits(128), ID_LENGTH)
+def generate_id() -> str:
+    """Return 25 base-36 characters from 128 random bits."""
+    return encode_base36(secrets.randbits(128), ID_LENGTH)
 
 
 class Object(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What all have. `version` 0: not stored yet; the store sets it and the two times."""
+    """The base of all stored objects. The store sets `version` (0 before that) and the times."""
 
     KIND: ClassVar[str]
 
@@ -64,12 +64,12 @@ class Object(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def unique_name(self) -> str | None:
-        """The name that no other object of this kind may have."""
+        """Return the name that no other object of this kind may have."""
         return None
 
 
 class Cluster(Object, frozen=True, kw_only=True, omit_defaults=True):
-    """`ca_key` is empty where an external CA signs; `unlock_key` when managers aren't locked."""
+    """The swarm itself. `ca_key` is empty with an external CA, `unlock_key` without autolock."""
 
     KIND = "cluster"
 
@@ -93,8 +93,9 @@ class Cluster(Object, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def network_size(self) -> int:
-        """The prefix length of new networks. Docker's client always asks for its own default, which
-        is too small for many: it counts only in pools that somebody chose."""
+        """Return the prefix length of new networks. Docker's client always asks for its own
+        default, which is too small for many: that counts only in pools that somebody chose.
+        """
         is_chosen = self.subnet_size != DOCKERS_SIZE or self.address_pools != DEFAULT_POOLS
         return self.subnet_size if is_chosen else DEFAULT_SIZE
 
@@ -105,7 +106,7 @@ class NodePlugin(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NodeDescription(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a node says of itself with each session."""
+    """A node's description of itself, sent with each session."""
 
     hostname: str = ""
     os: str = ""
@@ -140,7 +141,7 @@ class Manager(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     peer_url: str = ""
 
 
-class Attachment(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class TaskAttachment(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A task's (or a node's) place in a network; addresses have the subnet's prefix length."""
 
     network_id: str
@@ -150,8 +151,9 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Node(Object, frozen=True, kw_only=True, omit_defaults=True):
-    """`role` is what its certificate says; `spec.Role` is what is wanted. `spec_version` is the
-    revision before a client changed `spec` last."""
+    """A machine. `role` is its certificate's role, `spec.Role` the wanted one. `spec_version` is
+    the revision before a client changed `spec` last.
+    """
 
     KIND = "node"
 
@@ -163,7 +165,7 @@ class Node(Object, frozen=True, kw_only=True, omit_defaults=True):
     tls: NodeTls = NodeTls()
     manager: Manager | None = None
     data_path_addr: str = ""  # tunnel end of overlay networks
-    attachments: tuple[Attachment, ...] = ()  # its gateway in overlays that need one (ingress)
+    attachments: tuple[TaskAttachment, ...] = ()  # its gateway in overlays that need one (ingress)
     exchange_addr: str = ""  # host:port where a worker gives volumes and images to other nodes
     offers: tuple[tuple[str, str], ...] = ()  # volumes that it has begun to send, and to which node
 
@@ -178,8 +180,10 @@ class VirtualIP(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     addr6: str = ""  # where the network has IPv6
 
 
-class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What the allocator gave a service. `ports` have their published numbers filled in."""
+class ServiceEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The ports, with published numbers, and virtual addresses that the allocator gave a
+    service.
+    """
 
     mode: str = "vip"
     ports: tuple[PortConfig, ...] = ()
@@ -187,8 +191,9 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class UpdateStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`state`: updating, paused, completed, rollback_started, rollback_paused,
-    rollback_completed."""
+    """The progress of an update. `state` is updating, paused, completed, rollback_started,
+    rollback_paused or rollback_completed.
+    """
 
     state: str
     started_ns: int = 0
@@ -197,8 +202,9 @@ class UpdateStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
 
 class JobStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Of a job with a schedule: up to which moment that was looked at, and the last time that was
-    left out because the run before still went on. One that never ran has no `last_execution_ns`."""
+    """The runs of a job. With a schedule, `considered_ns` is the moment up to which that was
+    checked, and `skipped_ns` the last run left out for an overlap. `last_execution_ns` 0: never.
+    """
 
     iteration: int = 0
     last_execution_ns: int = 0
@@ -207,8 +213,9 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ScalingStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """When the number of replicas followed the load last, from which to which, and why; since when
-    fewer would have done, and how many were needed at most in that time."""
+    """The last automatic change of replicas and its reason; also since when fewer would have been
+    enough (`low_since_ns`), and the most that were needed in that time (`peak`).
+    """
 
     changed_ns: int = 0
     low_since_ns: int = 0
@@ -219,7 +226,7 @@ class ScalingStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
 
 class Service(Object, frozen=True, kw_only=True, omit_defaults=True):
-    """`spec_version` grows with each change of `spec` only; tasks remember which they are of.
+    """A service. `spec_version` grows only when `spec` changes; tasks remember theirs.
 
     The registry credentials (X-Registry-Auth as sent) go with the specs; clients never see them.
     """
@@ -232,7 +239,7 @@ class Service(Object, frozen=True, kw_only=True, omit_defaults=True):
     previous_spec_version: int = 0
     registry_auth: str = ""
     previous_registry_auth: str = ""
-    endpoint: Endpoint | None = None
+    endpoint: ServiceEndpoint | None = None
     update_status: UpdateStatus | None = None
     job: JobStatus | None = None
     scaling: ScalingStatus = ScalingStatus()
@@ -253,8 +260,9 @@ class ContainerStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 
 
 class TaskStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`ports`: the host-mode ports that the node has given. `cpu`: percent, and
-    `requests`: connections a second, of metered tasks."""
+    """A task's observed state. `ports` are its host-mode ports; `cpu` (percent) and `requests`
+    (connections a second) are measured for metered tasks.
+    """
 
     state: TaskState = TaskState.NEW
     timestamp_ns: int = 0
@@ -267,8 +275,9 @@ class TaskStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Task(Object, frozen=True, kw_only=True, omit_defaults=True):
-    """`slot` is 0 for tasks of global services, whose place is their node. `moves`: it shall be
-    replaced by one on another node, which starts first. `metered`: its load is asked for."""
+    """One run of a container. `slot` is 0 in global services. With `moves` it is to be replaced by
+    a task on another node, which starts first; with `metered` its load is measured.
+    """
 
     KIND = "task"
 
@@ -281,8 +290,8 @@ class Task(Object, frozen=True, kw_only=True, omit_defaults=True):
     node_id: str = ""
     status: TaskStatus = TaskStatus()
     desired_state: TaskState = TaskState.RUNNING
-    networks: tuple[Attachment, ...] = ()
-    endpoint: Endpoint | None = None
+    networks: tuple[TaskAttachment, ...] = ()
+    endpoint: ServiceEndpoint | None = None
     job_iteration: int | None = None
     generic_resources: tuple[GenericResource, ...] = ()
     moves: bool = False
@@ -290,19 +299,19 @@ class Task(Object, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def name(self) -> str:
-        """Also its container's name."""
+        """Return the task's name, which is also its container's."""
         place = str(self.shown_slot) if self.shown_slot else self.node_id
         return f"{self.service_name}.{place}.{self.id}" if self.service_name else self.id
 
     @property
     def shown_slot(self) -> int:
-        """As Docker counts: a job's slots from 0. Its clients wait for a task in each of these."""
+        """Return the slot as Docker's clients expect it: a job's slots count from 0."""
         is_of_job = self.slot > 0 and self.job_iteration is not None
         return self.slot - 1 if is_of_job else self.slot
 
 
 class Network(Object, frozen=True, kw_only=True, omit_defaults=True):
-    """`subnets` and `gateways` run in parallel; `vni` is the overlay's VXLAN id."""
+    """A network of the swarm. `subnets` and `gateways` run in parallel; `vni` is its VXLAN id."""
 
     KIND = "network"
 
@@ -325,7 +334,7 @@ class Network(Object, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Edition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a secret or config held before; `data` as in its spec."""
+    """An earlier content of a secret or config; `data` is base64."""
 
     number: int
     data: str
@@ -333,8 +342,9 @@ class Edition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class File(Object, frozen=True, kw_only=True, omit_defaults=True):
-    """What secrets and configs share. `spec.Data` is edition `edition`, since `since_ns`; those
-    before it are in `earlier`, the newest first. `signal`: what tasks get once they have it."""
+    """The base of secrets and configs. `spec.Data` is edition `edition`, since `since_ns`;
+    `earlier` has those before it, newest first. Tasks get `signal` after new content.
+    """
 
     edition: int = 1
     since_ns: int = 0
@@ -363,8 +373,9 @@ class Config(File, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class VolumeCopy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Whole, as of that time. `mark` tells it from others, `task_id` for which task it was made:
-    "" for one that somebody asked for, which stays."""
+    """A whole copy of a volume, identified by `mark`. `task_id` is the task that it was made for,
+    or "" for a copy by `volume send`, which is kept.
+    """
 
     mark: str
     taken_ns: int
@@ -372,9 +383,10 @@ class VolumeCopy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Volume(Object, frozen=True, kw_only=True, omit_defaults=True):
-    """Its newest content is on `node_id`, which got it as the copy `mark` ("": it began there).
-    `task_id` was let at it last. `copies` are by node. On the nodes `given_up` there is content
-    that somebody went on without (`move=force`)."""
+    """The location of a moving volume. Its newest content is on `node_id`, which got it as the copy
+    `mark` ("": it began there); `task_id` claimed it last. `copies` are by node. The nodes
+    `given_up` hold content that `move=force` went on without.
+    """
 
     KIND = "volume"
 

@@ -1,4 +1,4 @@
-"""Who is in which overlay network: tasks, nodes and services by network, kept up with commits.
+"""Indexes tasks, nodes and services by overlay network, and follows the store's commits.
 
 `follow` says which networks a commit may have changed. What no node is ever told of (a task's
 message, a node's labels) counts for nothing, which is most of what is written to the store.
@@ -8,14 +8,14 @@ from collections.abc import Iterable, Iterator
 
 from sampan.swarm.model import Network, Node, Object, Service, Task
 from sampan.swarm.states import NodeState, TaskState, has_ended
-from sampan.swarm.store.interface import Action, Commit, Event
+from sampan.swarm.store.interface import StoreAction, StoreCommit, StoreEvent
 from sampan.swarm.store.tables import Tables
 
 WANTED = frozenset({TaskState.RUNNING, TaskState.COMPLETE})  # complete: jobs
 
 
 class NetworkIndex:
-    """Tell it of every commit since it was made."""
+    """The members of each network. Call `follow` for every commit after its creation."""
 
     def __init__(self, tables: Tables) -> None:
         self._tables = tables
@@ -25,19 +25,19 @@ class NetworkIndex:
         for item in tables.everything():
             self._enter(item)
 
-    def follow(self, commit: Commit) -> set[str]:
-        """The ids of the networks that the commit concerns."""
+    def follow(self, commit: StoreCommit) -> set[str]:
+        """Update the index, and return the ids of the networks that the commit concerns."""
         touched: set[str] = set()
         for event in commit.events:
-            if not concerns(event):
+            if not is_relevant(event):
                 self._enter(event.item)
                 continue
             if event.old is not None:
                 touched.update(self._drop(event.old))
-            if event.action != Action.REMOVED:
+            if event.action != StoreAction.REMOVED:
                 touched.update(self._enter(event.item))
             if isinstance(event.item, Node):
-                touched.update(self._of_tasks_on(event.item.id))
+                touched.update(self._list_networks_on(event.item.id))
         return touched
 
     def _enter(self, item: Object) -> Iterable[str]:
@@ -47,45 +47,45 @@ class NetworkIndex:
                 self.members.setdefault(each, {})[item.id] = item
             return places
         if isinstance(item, Node):
-            for each in node_addresses(item):
+            for each in map_node_addresses(item):
                 self.users.setdefault(each, {})[item.id] = item
         elif isinstance(item, Service):
-            for each in _service_networks(item):
+            for each in _list_vip_networks(item):
                 self.services.setdefault(each, {})[item.id] = item
-        return _networks_of(item)
+        return _list_networks(item)
 
     def _drop(self, item: Object) -> Iterable[str]:
-        found = list(_networks_of(item))
+        found = list(_list_networks(item))
         for each in found:
             for index in (self.members, self.users, self.services):
                 index.get(each, {}).pop(item.id, None)
         return found
 
-    def _of_tasks_on(self, node_id: str) -> Iterator[str]:
+    def _list_networks_on(self, node_id: str) -> Iterator[str]:
         for task in self._tables.tasks_on(node_id):
-            yield from _networks_of(task)
+            yield from _list_networks(task)
 
 
-def concerns(event: Event) -> bool:
-    """Whether states may look different after it."""
+def is_relevant(event: StoreEvent) -> bool:
+    """Return whether the event may change a network's state."""
     old = event.old
-    if event.action != Action.UPDATED or old is None:
+    if event.action != StoreAction.UPDATED or old is None:
         return True
-    return _shown(old) != _shown(event.item)
+    return _extract_relevant(old) != _extract_relevant(event.item)
 
 
 def is_placed(task: Task) -> bool:
-    """It is on a node, or about to be, and not over."""
+    """Return whether the task is assigned to a node and hasn't ended."""
     state = task.status.state
     return bool(task.node_id) and state >= TaskState.ASSIGNED and not has_ended(state)
 
 
-def node_addresses(node: Node) -> dict[str, str]:
+def map_node_addresses(node: Node) -> dict[str, str]:
     return {place.network_id: place.addresses[0] for place in node.attachments if place.addresses}
 
 
-def _shown(item: Object) -> object:
-    """What states show of an object: equal means that a change doesn't concern them."""
+def _extract_relevant(item: Object) -> object:
+    """Return the parts of an object that network states depend on."""
     if isinstance(item, Task):
         if not is_placed(item):
             return None
@@ -99,16 +99,16 @@ def _shown(item: Object) -> object:
     return item if isinstance(item, Network) else None
 
 
-def _networks_of(item: Object) -> Iterable[str]:
+def _list_networks(item: Object) -> Iterable[str]:
     if isinstance(item, Task):
         return [place.network_id for place in item.networks]
     if isinstance(item, Node):
-        return node_addresses(item)
+        return map_node_addresses(item)
     if isinstance(item, Service):
-        return _service_networks(item)
+        return _list_vip_networks(item)
     return [item.id] if isinstance(item, Network) else []
 
 
-def _service_networks(service: Service) -> list[str]:
-    """Where it has a virtual address."""
+def _list_vip_networks(service: Service) -> list[str]:
+    """Return the ids of the networks in which the service has a virtual address."""
     return [vip.network_id for vip in service.endpoint.virtual_ips] if service.endpoint else []

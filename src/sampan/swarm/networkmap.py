@@ -16,13 +16,19 @@ from sampan.network.overlay.model import (
     OverlayState,
 )
 from sampan.swarm.allocator.subnets import has_ipv6
-from sampan.swarm.model import Attachment, Network, Node, Service, Task
-from sampan.swarm.networkindex import WANTED, NetworkIndex, concerns, is_placed, node_addresses
+from sampan.swarm.model import Network, Node, Service, Task, TaskAttachment
+from sampan.swarm.networkindex import (
+    WANTED,
+    NetworkIndex,
+    is_placed,
+    is_relevant,
+    map_node_addresses,
+)
 from sampan.swarm.networkstate import IngressPort, NodeNetworks
+from sampan.swarm.service_labels import get_proxy_protocol, is_source_kept
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.interface import Commit
+from sampan.swarm.store.interface import StoreCommit
 from sampan.swarm.store.tables import Tables
-from sampan.swarm.wishes import keeps_source, proxy_protocol
 
 OVERLAY = "overlay"
 OPTION_MTU = "com.docker.network.driver.mtu"
@@ -42,19 +48,20 @@ class NetworkStates:
         self._placed: dict[tuple[str, str], OverlayState] = {}  # by node id and network id
         self._ingress: tuple[IngressPort, ...] | None = None
 
-    def follow(self, commit: Commit) -> frozenset[str]:
-        """The ids of the networks that a commit may have changed."""
+    def follow(self, commit: StoreCommit) -> frozenset[str]:
+        """Take in a commit; return the ids of the networks that it may have changed."""
         touched = self._index.follow(commit)
-        if any(isinstance(event.item, Service) and concerns(event) for event in commit.events):
+        if any(isinstance(event.item, Service) and is_relevant(event) for event in commit.events):
             self._ingress = None
         self._forget(touched)
         return frozenset(touched)
 
     def of(self, node_id: str) -> tuple[OverlayState, ...]:
+        """Return the states of the networks that a node uses, ordered by id."""
         node = self._tables.find(Node, node_id)
         addresses = {
             each: text
-            for each, text in (node_addresses(node) if node else {}).items()
+            for each, text in (map_node_addresses(node) if node else {}).items()
             if (network := self._tables.find(Network, each)) is not None and network.ingress
         }
         used = set(addresses) | {
@@ -63,17 +70,19 @@ class NetworkStates:
             if is_placed(task)
             for place in task.networks
         }
-        states = (self._placed_state(node_id, each, addresses.get(each, "")) for each in used)
+        states = (self._get_node_state(node_id, each, addresses.get(each, "")) for each in used)
         return tuple(sorted(filter(None, states), key=lambda state: state.id))
 
     def ingress(self) -> tuple[IngressPort, ...]:
-        """Ports in order of protocol and number."""
+        """Return the routing mesh's ports, ordered by protocol and number."""
         if self._ingress is None:
-            self._ingress = tuple(sorted(self._ports(), key=lambda p: (p.protocol, p.published)))
+            self._ingress = tuple(
+                sorted(self._list_ports(), key=lambda p: (p.protocol, p.published))
+            )
         return self._ingress
 
     def everything(self, node_id: str, *, data_path_port: int) -> NodeNetworks:
-        """What is sent to a node."""
+        """Return the complete network state that is sent to a node."""
         node = self._tables.find(Node, node_id)
         return NodeNetworks(
             vtep=node.data_path_addr if node else "",
@@ -90,8 +99,8 @@ class NetworkStates:
         if touched:
             self._ingress = None
 
-    def _placed_state(self, node_id: str, network_id: str, address: str) -> OverlayState | None:
-        common = self._state(network_id)
+    def _get_node_state(self, node_id: str, network_id: str, address: str) -> OverlayState | None:
+        common = self._get_state(network_id)
         if common is None or not address:
             return common
         key = (node_id, network_id)
@@ -101,7 +110,7 @@ class NetworkStates:
             self._placed[key] = found
         return found
 
-    def _state(self, network_id: str) -> OverlayState | None:
+    def _get_state(self, network_id: str) -> OverlayState | None:
         found = self._states.get(network_id)
         if found is None:
             network = self._tables.find(Network, network_id)
@@ -113,7 +122,7 @@ class NetworkStates:
     def _compute(self, network: Network) -> OverlayState:
         members = sorted(self._index.members.get(network.id, {}).values(), key=lambda task: task.id)
         mtu = network.options.get(OPTION_MTU, "")
-        peers = tuple(self._peers(network, members))
+        peers = tuple(self._list_peers(network, members))
         return OverlayState(
             id=network.id,
             name=network.name,
@@ -127,35 +136,35 @@ class NetworkStates:
             options=network.options,
             labels=network.labels,
             peers=peers,
-            services=() if network.ingress else tuple(self._services_in(network, members)),
-            tasks=() if network.ingress else tuple(self._task_names(network.id, members)),
-            keys=self._keys({peer.vtep for peer in peers}) if is_encrypted(network) else {},
+            services=() if network.ingress else tuple(self._list_services(network, members)),
+            tasks=() if network.ingress else tuple(self._list_task_names(network.id, members)),
+            keys=self._map_keys({peer.vtep for peer in peers}) if is_encrypted(network) else {},
             ipv6=has_ipv6(network),
         )
 
-    def _keys(self, ends: set[str]) -> dict[str, str]:
+    def _map_keys(self, ends: set[str]) -> dict[str, str]:
         return {
             node.data_path_addr: node.description.encryption_key
             for node in self._tables.all(Node)
             if node.data_path_addr in ends and node.description.encryption_key
         }
 
-    def _peers(self, network: Network, members: list[Task]) -> Iterator[OverlayPeer]:
-        """Of the addresses that nodes have, only those in ingress are used."""
+    def _list_peers(self, network: Network, members: list[Task]) -> Iterator[OverlayPeer]:
+        """Yield the addresses of the network's tasks and, for ingress only, of its nodes."""
         for task in members:
             node = self._tables.find(Node, task.node_id)
-            address = _address_in(task.networks, network.id)
+            address = _find_address(task.networks, network.id)
             if node and node.data_path_addr and address:
-                six = _address_in(task.networks, network.id, ipv6=True)
+                six = _find_address(task.networks, network.id, ipv6=True)
                 yield OverlayPeer(address=address, vtep=node.data_path_addr, address6=six)
         for _, node in (
             sorted(self._index.users.get(network.id, {}).items()) if network.ingress else ()
         ):
-            address = _bare(node_addresses(node)[network.id])
+            address = _strip_prefix(map_node_addresses(node)[network.id])
             if node.data_path_addr and address:
                 yield OverlayPeer(address=address, vtep=node.data_path_addr, node=True)
 
-    def _services_in(self, network: Network, members: list[Task]) -> Iterator[OverlayService]:
+    def _list_services(self, network: Network, members: list[Task]) -> Iterator[OverlayService]:
         backends: dict[str, list[str]] = {}
         backends6: dict[str, list[str]] = {}
         aliases: dict[str, set[str]] = {}
@@ -166,16 +175,16 @@ class NetworkStates:
                 for place in task.networks:
                     if place.network_id == network.id:
                         aliases.setdefault(task.service_id, set()).update(place.aliases)
-                if self._leads_to(task):
-                    address = _address_in(task.networks, network.id)
+                if self._is_backend(task):
+                    address = _find_address(task.networks, network.id)
                     backends.setdefault(task.service_id, []).extend(filter(None, [address]))
-                    six = _address_in(task.networks, network.id, ipv6=True)
+                    six = _find_address(task.networks, network.id, ipv6=True)
                     backends6.setdefault(task.service_id, []).extend(filter(None, [six]))
         for service in self._index.services.get(network.id, {}).values():
             names[service.id] = service.spec.Name
-            aliases.setdefault(service.id, set()).update(_asked_aliases(service, network))
+            aliases.setdefault(service.id, set()).update(_list_aliases(service, network))
         for service_id, name in sorted(names.items(), key=lambda entry: (entry[1], entry[0])):
-            vip, vip6 = _vips_in(self._tables.find(Service, service_id), network.id)
+            vip, vip6 = _find_vips(self._tables.find(Service, service_id), network.id)
             yield OverlayService(
                 name=name,
                 aliases=tuple(sorted(aliases.get(service_id, ()))),
@@ -185,30 +194,31 @@ class NetworkStates:
                 backends6=tuple(backends6.get(service_id, ())),
             )
 
-    def _task_names(self, network_id: str, members: list[Task]) -> Iterator[OverlayName]:
+    def _list_task_names(self, network_id: str, members: list[Task]) -> Iterator[OverlayName]:
         for task in members:
-            address = _address_in(task.networks, network_id)
-            if not address or not self._leads_to(task):
+            address = _find_address(task.networks, network_id)
+            if not address or not self._is_backend(task):
                 continue
-            names = (task.name,) if task.service_id else _aliases_in(task.networks, network_id)
+            names = (task.name,) if task.service_id else _find_aliases(task.networks, network_id)
             if names:
-                six = _address_in(task.networks, network_id, ipv6=True)
+                six = _find_address(task.networks, network_id, ipv6=True)
                 yield OverlayName(names=names, address=address, address6=six)
 
-    def _leads_to(self, task: Task) -> bool:
+    def _is_backend(self, task: Task) -> bool:
+        """Return whether requests may be routed to the task."""
         if task.status.state != TaskState.RUNNING or task.desired_state not in WANTED:
             return False
         node = self._tables.find(Node, task.node_id)
         return node is None or node.status.state != NodeState.DOWN
 
-    def _ports(self) -> Iterator[IngressPort]:
+    def _list_ports(self) -> Iterator[IngressPort]:
         mesh = next((each for each in self._tables.all(Network) if each.ingress), None)
         for service in self._tables.all(Service) if mesh else ():
             ports = service.endpoint.ports if service.endpoint else ()
             wanted = [port for port in ports if port.PublishMode in INGRESS_MODES]
             if not wanted or mesh is None:
                 continue
-            backends = self._ingress_backends(service, mesh.id)
+            backends = self._list_ingress_backends(service, mesh.id)
             for port in wanted:
                 if port.PublishedPort:
                     yield IngressPort(
@@ -216,13 +226,15 @@ class NetworkStates:
                         published=port.PublishedPort,
                         target=port.TargetPort,
                         backends=backends,
-                        keeps_source=keeps_source(service.spec, port),
-                        proxy_protocol=proxy_protocol(service.spec, port),
+                        keeps_source=is_source_kept(service.spec, port),
+                        proxy_protocol=get_proxy_protocol(service.spec, port),
                     )
 
-    def _ingress_backends(self, service: Service, mesh_id: str) -> tuple[str, ...]:
+    def _list_ingress_backends(self, service: Service, mesh_id: str) -> tuple[str, ...]:
         tasks = sorted(self._tables.tasks_of(service.id), key=lambda task: task.id)
-        addresses = (_address_in(task.networks, mesh_id) for task in tasks if self._leads_to(task))
+        addresses = (
+            _find_address(task.networks, mesh_id) for task in tasks if self._is_backend(task)
+        )
         return tuple(filter(None, addresses))
 
 
@@ -230,33 +242,37 @@ def is_encrypted(network: Network) -> bool:
     return OPTION_ENCRYPTED in network.options
 
 
-def _asked_aliases(service: Service, network: Network) -> Iterator[str]:
+def _list_aliases(service: Service, network: Network) -> Iterator[str]:
     for asked in service.spec.TaskTemplate.Networks or service.spec.Networks or ():
         if asked.Target in {network.id, network.name}:
             yield from asked.Aliases or ()
 
 
-def _vips_in(service: Service | None, network_id: str) -> tuple[str, str]:
-    """IPv4 and IPv6; "" for none."""
+def _find_vips(service: Service | None, network_id: str) -> tuple[str, str]:
+    """Return the service's IPv4 and IPv6 virtual address in the network; "" for none."""
     endpoint = service.endpoint if service else None
     if endpoint is None or endpoint.mode != "vip":
         return "", ""
     for vip in endpoint.virtual_ips:
         if vip.network_id == network_id:
-            return _bare(vip.addr), _bare(vip.addr6)
+            return _strip_prefix(vip.addr), _strip_prefix(vip.addr6)
     return "", ""
 
 
-def _bare(address: str) -> str:
+def _strip_prefix(address: str) -> str:
     return address.partition("/")[0]
 
 
-def _address_in(places: tuple[Attachment, ...], network_id: str, *, ipv6: bool = False) -> str:
+def _find_address(
+    places: tuple[TaskAttachment, ...], network_id: str, *, ipv6: bool = False
+) -> str:
     for place in places:
         if place.network_id == network_id:
-            return next((_bare(text) for text in place.addresses if (":" in text) == ipv6), "")
+            return next(
+                (_strip_prefix(text) for text in place.addresses if (":" in text) == ipv6), ""
+            )
     return ""
 
 
-def _aliases_in(places: tuple[Attachment, ...], network_id: str) -> tuple[str, ...]:
+def _find_aliases(places: tuple[TaskAttachment, ...], network_id: str) -> tuple[str, ...]:
     return next((place.aliases for place in places if place.network_id == network_id), ())

@@ -1,4 +1,4 @@
-"""What a node is told of overlay networks. Derived from the tables, never stored; see networkmap.
+"""The state of overlay networks as a node gets it. Derived by networkmap.py, never stored.
 
     OverlayState   one network: what it is, where all its addresses are, what its names mean
     IngressPort    one published port of the routing mesh: the same on every node

@@ -26,7 +26,14 @@ from sampan.errors import SampanError, Unavailable
 from sampan.lib import log
 from sampan.lib.clock import NANOS, Clock
 from sampan.lib.tasks import tasks_beside
-from sampan.swarm.store.interface import Change, Commit, Event, ObjectMissing, OutOfDate, Store
+from sampan.swarm.store.interface import (
+    Change,
+    ObjectMissing,
+    OutOfDate,
+    Store,
+    StoreCommit,
+    StoreEvent,
+)
 
 BATCH = 256  # changes in a transaction: far below etcd's limit of operations and of bytes
 RACE_LOST_NS = 20_000_000  # the replica may need a moment to see what was ahead of us
@@ -40,7 +47,7 @@ logger = logging.getLogger(__name__)
 
 
 class Reconciler(ABC, Generic[Key]):
-    """`run` goes on until it is cancelled, or the store closes."""
+    """The base of all orchestration loops. `run` ends when it is cancelled or the store closes."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self.store = store
@@ -55,26 +62,27 @@ class Reconciler(ABC, Generic[Key]):
 
     @abstractmethod
     def seed(self) -> Iterable[Key]:
-        """All keys that may need something; called before the first event of each run."""
+        """Return all keys that may need changes; called before the first event of each run."""
 
     @abstractmethod
-    def keys(self, event: Event) -> Iterable[Key]:
-        """The keys that an event concerns."""
+    def keys(self, event: StoreEvent) -> Iterable[Key]:
+        """Return the keys that an event concerns."""
 
     @abstractmethod
     def plan(self, key: Key) -> Iterable[Group]:
-        """What is to be changed now."""
+        """Return the changes that a key needs now, in groups that are each written atomically."""
 
     def rank(self, key: Key) -> int:
+        """Return the key's rank; lower ranks are planned and written first."""
         return 0
 
     def refused(self, group: Group) -> None:
-        """A group that was planned has not been written."""
+        """Undo what `plan` reserved for a group that has not been written."""
         return
 
     @property
     def stuck_ns(self) -> int:
-        """For how long there have been changes to write, and none could be written."""
+        """Return for how long there have been changes of which none could be written."""
         return self.clock.now_ns() - self._unwritten_ns if self._unwritten_ns else 0
 
     def ask(self, key: Key) -> None:
@@ -83,14 +91,13 @@ class Reconciler(ABC, Generic[Key]):
         self._wake.set()
 
     def ask_at(self, key: Key, moment_ns: int) -> None:
-        """Plan it then (too)."""
+        """Plan this key at that moment, besides any other time."""
         self._asked += 1
         heapq.heappush(self._due, (moment_ns, self._asked, key))
         self._wake.set()
 
     def ask_each(self, key: Key, period_ns: int) -> None:
-        """Plan it when the next period begins. Periods begin for all at the same moments: however
-        often a plan asks for that, it is planned once in each."""
+        """Plan this key when the next period begins; repeated calls plan it only once."""
         self.ask_at(key, (self.clock.now_ns() // period_ns + 1) * period_ns)
 
     async def run(self) -> None:
@@ -102,7 +109,7 @@ class Reconciler(ABC, Generic[Key]):
                 group.create_task(self._work())
                 await self._listen(commits)
 
-    async def _listen(self, commits: AsyncIterator[Commit]) -> None:
+    async def _listen(self, commits: AsyncIterator[StoreCommit]) -> None:
         async for commit in commits:
             for event in commit.events:
                 for key in self.keys(event):
@@ -126,10 +133,10 @@ class Reconciler(ABC, Generic[Key]):
     async def _wait(self) -> None:
         async with tasks_beside() as group:
             if self._due:
-                group.create_task(self._alarm(self._due[0][0]))
+                group.create_task(self._wake_at(self._due[0][0]))
             await self._wake.wait()
 
-    async def _alarm(self, moment_ns: int) -> None:
+    async def _wake_at(self, moment_ns: int) -> None:
         await self.clock.sleep_until(moment_ns)
         self._wake.set()
 
@@ -167,21 +174,21 @@ class Reconciler(ABC, Generic[Key]):
             await self.store.apply(*[change for _, group in batch for change in group])
         except (OutOfDate, ObjectMissing):
             if len(batch) == 1:
-                self._again(batch, RACE_LOST_NS)
+                self._retry(batch, RACE_LOST_NS)
                 return
             for one in batch:
                 await self._write([one])
             return
         except Unavailable:
-            self._again(batch, UNAVAILABLE_NS)
+            self._retry(batch, UNAVAILABLE_NS)
             return
         except SampanError as error:
             name = type(self).__name__
             logger.warning(log.fields("write failed", part=name, error=error.message))
-            self._again(batch, BROKEN_NS)
+            self._retry(batch, BROKEN_NS)
         self._unwritten_ns = 0
 
-    def _again(self, batch: Sequence[tuple[Key, Group]], delay_ns: int) -> None:
+    def _retry(self, batch: Sequence[tuple[Key, Group]], delay_ns: int) -> None:
         moment_ns = self.clock.now_ns() + delay_ns
         for key, group in batch:
             self.refused(group)

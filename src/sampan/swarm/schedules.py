@@ -44,8 +44,8 @@ class BadSchedule(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True)
-class Schedule:
-    """`either`: a day fits by its number or by its weekday (0 is Sunday)."""
+class CronSchedule:
+    """A parsed schedule. With `either`, a day fits by its number or its weekday (0 is Sunday)."""
 
     minutes: frozenset[int]
     hours: frozenset[int]
@@ -55,8 +55,8 @@ class Schedule:
     either: bool
     zone: tzinfo
 
-    def next_after(self, moment_ns: int) -> int | None:
-        """The first time later than that; None if there is none in eight years."""
+    def find_next_after(self, moment_ns: int) -> int | None:
+        """Return the first due time after that moment; None if there is none in eight years."""
         moment_s = (moment_ns // NANOS // MINUTE_S + 1) * MINUTE_S
         end_s = moment_s + LONGEST_DAYS * 86400
         before = self._local(moment_s - MINUTE_S)
@@ -87,7 +87,7 @@ class Schedule:
         return by_number or by_weekday if self.either else by_number and by_weekday
 
     def _was_left_out(self, before: datetime, local: datetime) -> bool:
-        """Whether the clocks went forward just now, over a time that fits."""
+        """Return whether the clocks have just jumped forward over a time that fits."""
         jump = (local.utcoffset() or timedelta()) - (before.utcoffset() or timedelta())
         if jump <= timedelta() or self.hours == ALL_HOURS:
             return False
@@ -96,8 +96,9 @@ class Schedule:
         return any(self._fits_wall(wall + timedelta(minutes=minute)) for minute in missing)
 
     def _step(self, local: datetime) -> int:
-        """To the next minute, hour or day that may fit. Clocks change at the beginning of an hour
-        or in its middle: nothing is stepped over that isn't looked at."""
+        """Return the seconds to the next minute, quarter hour or day that may fit. Clocks change at
+        quarter hours, so no change is stepped over.
+        """
         if (
             not self._fits_day(local)
             and local.hour < 22
@@ -109,8 +110,8 @@ class Schedule:
         return MINUTE_S
 
 
-def parse_schedule(text: str, zone: str = "") -> Schedule:
-    """`zone`: a name as in /usr/share/zoneinfo, UTC without one. Raises BadSchedule."""
+def parse_schedule(text: str, zone: str = "") -> CronSchedule:
+    """Parse cron's five fields. `zone` is an IANA name; UTC without one. Raises BadSchedule."""
     fields = SHORT.get(text.strip().lower(), text).split()
     if len(fields) != 5:
         raise BadSchedule(text, "five fields are needed: minute hour day month weekday")
@@ -118,22 +119,22 @@ def parse_schedule(text: str, zone: str = "") -> Schedule:
         place = UTC if zone in {"", "UTC"} else ZoneInfo(zone)  # that one needs no database
     except (OSError, ValueError, KeyError) as error:
         raise BadSchedule(text, f"unknown time zone {zone}") from error
-    weekdays = _values(text, fields[4], 0, 7, WEEKDAYS)
-    schedule = Schedule(
-        minutes=_values(text, fields[0], 0, 59),
-        hours=_values(text, fields[1], 0, 23),
-        days=_values(text, fields[2], 1, 31),
-        months=_values(text, fields[3], 1, 12, MONTHS),
+    weekdays = _parse_field(text, fields[4], 0, 7, WEEKDAYS)
+    schedule = CronSchedule(
+        minutes=_parse_field(text, fields[0], 0, 59),
+        hours=_parse_field(text, fields[1], 0, 23),
+        days=_parse_field(text, fields[2], 1, 31),
+        months=_parse_field(text, fields[3], 1, 12, MONTHS),
         weekdays=frozenset(day % 7 for day in weekdays),
         either=not (fields[2].startswith("*") or fields[4].startswith("*")),
         zone=place,
     )
-    if schedule.next_after(0) is None:
+    if schedule.find_next_after(0) is None:
         raise BadSchedule(text, "there is no such day")
     return schedule
 
 
-def _values(
+def _parse_field(
     text: str, field: str, least: int, most: int, names: Mapping[str, int] | None = None
 ) -> frozenset[int]:
     def number(word: str) -> int:

@@ -7,7 +7,7 @@
 
 The numbers are swarmkit's, which clients never see; what matters is their order:
 
-- observed state only grows: `may_become` refuses a step back;
+- observed state only grows: `can_become` refuses a step back;
 - desired state is one of ready, running, shutdown, remove (and complete for jobs), and only grows;
 - a task never runs again: whoever wants that makes a new task for the same slot.
 
@@ -37,7 +37,7 @@ class TaskState(IntEnum):
 
     @property
     def word(self) -> str:
-        """As the API has it."""
+        """Return the state's name in the API."""
         return self.name.lower()
 
 
@@ -60,10 +60,10 @@ class NodeState(StrEnum):
 
 
 def has_ended(state: TaskState) -> bool:
-    """Nothing of it runs any more."""
+    """Return whether nothing runs any more in this state."""
     return state > TaskState.RUNNING
 
 
-def may_become(observed: TaskState, reported: TaskState) -> bool:
-    """Whether a report is news: states only grow (an equal state may carry a new message)."""
+def can_become(observed: TaskState, reported: TaskState) -> bool:
+    """Return whether a reported state may replace the observed one: states only grow."""
     return reported >= observed

@@ -14,7 +14,7 @@ import secrets
 
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
-from sampan.swarm.model import ALPHABET, base36
+from sampan.swarm.model import ALPHABET, encode_base36
 
 PREFIX = "SWMTKN-1"
 KEY_PREFIX = "SWMKEY-1-"
@@ -22,14 +22,14 @@ DIGEST_LENGTH, SECRET_LENGTH = 50, 25
 KEY_BYTES = 32
 
 
-class BadToken(InvalidArgument):
+class BadJoinToken(InvalidArgument):
     def __init__(self) -> None:
         super().__init__("invalid join token")
 
 
 @dataclass(frozen=True, slots=True)
 class JoinToken:
-    """The parts of one."""
+    """The two parts of a join token."""
 
     ca_digest: str
     secret: str
@@ -38,38 +38,37 @@ class JoinToken:
         return f"{PREFIX}-{self.ca_digest}-{self.secret}"
 
     def fits(self, ca_certificate: bytes) -> bool:
-        """Whether the PEM text is of the CA that the token means."""
-        return hmac.compare_digest(self.ca_digest, ca_digest(ca_certificate))
+        """Return whether this PEM text is the root certificate that the token names."""
+        return hmac.compare_digest(self.ca_digest, compute_ca_digest(ca_certificate))
 
 
-def new_secret() -> str:
-    return base36(secrets.randbits(128), SECRET_LENGTH)
+def generate_secret() -> str:
+    return encode_base36(secrets.randbits(128), SECRET_LENGTH)
 
 
-def ca_digest(ca_certificate: bytes) -> str:
-    """Of the PEM bytes as they are handed out, not of the DER within."""
+def compute_ca_digest(ca_certificate: bytes) -> str:
+    """Return the base-36 SHA-256 of the PEM bytes as they are sent, not of the DER within."""
     number = int.from_bytes(hashlib.sha256(ca_certificate).digest(), "big")
-    return base36(number, DIGEST_LENGTH)
+    return encode_base36(number, DIGEST_LENGTH)
 
 
 def parse_token(text: str) -> JoinToken:
-    """Raises BadToken."""
     parts = text.strip().split("-")
     if len(parts) != 4 or "-".join(parts[:2]) != PREFIX:
-        raise BadToken
+        raise BadJoinToken
     digest, secret = parts[2:]
     lengths = (len(digest), len(secret))
     if lengths != (DIGEST_LENGTH, SECRET_LENGTH) or not set(digest + secret) <= set(ALPHABET):
-        raise BadToken
+        raise BadJoinToken
     return JoinToken(digest, secret)
 
 
-def new_unlock_key() -> str:
+def generate_unlock_key() -> str:
     return KEY_PREFIX + base64.b64encode(secrets.token_bytes(KEY_BYTES)).rstrip(b"=").decode()
 
 
 def parse_unlock_key(text: str) -> bytes:
-    """The 32 bytes. Raises InvalidArgument."""
+    """Return the key's 32 bytes. Raises InvalidArgument."""
     encoded = text.strip().removeprefix(KEY_PREFIX)
     try:
         found = base64.b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)

@@ -1,4 +1,4 @@
-"""Who has the content of a volume that goes with its task, and who gets it: on every manager.
+"""Decides, on every manager, which node has a moving volume and which node may get it.
 
     task's node                         manager                        node that has the volume
       | -- place: where is it? ---------> |
@@ -25,8 +25,7 @@ from msgspec.structs import replace
 from sampan.errors import Conflict, Denied, NotFound
 from sampan.lib import gotime
 from sampan.swarm.control.lookup import find
-from sampan.swarm.model import Node, Task, Volume, VolumeCopy, new_id
-from sampan.swarm.moving import exchange_of, label, moving_volumes, whereabouts
+from sampan.swarm.model import Node, Task, Volume, VolumeCopy, generate_id
 from sampan.swarm.orchestrator.tasks import is_on_node, is_wanted
 from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.peer.server import PeerRoute
@@ -40,6 +39,12 @@ from sampan.swarm.store.interface import (
     Update,
     update_node,
 )
+from sampan.swarm.volume_moves import (
+    get_exchange_address,
+    get_node_name,
+    locate_volume,
+    map_moving_volumes,
+)
 
 ATTEMPTS = 10
 REMOVE, SET_ASIDE = "remove", "set aside"
@@ -47,8 +52,10 @@ MAY_SEND = "org.sampan.send-volumes"  # a label of nodes: managers alone can set
 MOST_OFFERS = 100  # remembered for each node: a send that fails leaves its offer behind
 
 
-class Asked(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`version`: of the record that the caller was told of. `node`: for whom another one asks."""
+class VolumeQuestion(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A question about a volume. `version` is the record's version as the caller knows it; `node`
+    is the other end of a transfer.
+    """
 
     volume: str
     task: str = ""
@@ -57,8 +64,10 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     mark: str = ""
 
 
-class Place(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`source` "": here, or nowhere yet. `mark`: the copy that the volume here has to be."""
+class VolumePlace(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The node to fetch a volume from; no `source` if it is here or nowhere yet. `mark` names the
+    copy that the volume here has to be.
+    """
 
     version: int = 0
     source: str = ""
@@ -68,21 +77,21 @@ class Place(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     why: str = ""
 
 
-class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """The node that a volume is sent to."""
+class VolumePeer(msgspec.Struct, frozen=True, kw_only=True):
+    """The node at the other end of a `volume send`."""
 
     node: str
     name: str
     addr: str
 
 
-PLACE = PeerMethod("/volumes/place", Asked, Place)
-CLAIM = PeerMethod("/volumes/claim", Asked, int)
-COPIED = PeerMethod("/volumes/copied", Asked, NoneType)
-ALLOWED = PeerMethod("/volumes/allowed", Asked, NoneType)
+PLACE = PeerMethod("/volumes/place", VolumeQuestion, VolumePlace)
+CLAIM = PeerMethod("/volumes/claim", VolumeQuestion, int)
+COPIED = PeerMethod("/volumes/copied", VolumeQuestion, NoneType)
+ALLOWED = PeerMethod("/volumes/allowed", VolumeQuestion, NoneType)
 OUTDATED = PeerMethod("/volumes/outdated", list[str], dict[str, str])
-TARGET = PeerMethod("/volumes/target", Asked, Target)
-OFFERED = PeerMethod("/volumes/offered", Asked, Target)
+TARGET = PeerMethod("/volumes/target", VolumeQuestion, VolumePeer)
+OFFERED = PeerMethod("/volumes/offered", VolumeQuestion, VolumePeer)
 
 
 class VolumeBusy(Conflict):
@@ -94,35 +103,40 @@ class VolumePlaces:
     def __init__(self, store: Store) -> None:
         self._store = store
 
-    def place(self, node_id: str, asked: Asked) -> Place:
-        """Raises ObjectMissing for what isn't the caller's task, or not its volume."""
-        task, mode = self._task(node_id, asked)
-        found = whereabouts(self._store.tables, task, asked.volume, mode)
+    def place(self, node_id: str, asked: VolumeQuestion) -> VolumePlace:
+        """Return where the caller's task gets its volume. Raises ObjectMissing for other tasks."""
+        task, mode = self._get_task(node_id, asked)
+        found = locate_volume(self._store.tables, task, asked.volume, mode)
         record = self._store.tables.find_named(Volume, asked.volume)
         version = record.version if record is not None else 0
         if found.why:
-            return Place(version=version, why=found.why)
+            return VolumePlace(version=version, why=found.why)
         if found.node_id in {"", node_id}:
             held = record.mark if record is not None and record.node_id == node_id else ""
-            return Place(version=version, mark=found.mark or held)
+            return VolumePlace(version=version, mark=found.mark or held)
         source = self._store.tables.find(Node, found.node_id)
-        if source is None or not exchange_of(source):
-            name = label(source) if source else found.node_id
+        if source is None or not get_exchange_address(source):
+            name = get_node_name(source) if source else found.node_id
             why = f"volume {asked.volume} is on node {name}, whose version can't send it"
-            return Place(version=version, why=why)
-        return Place(
-            version=version, source=source.id, source_name=label(source), addr=exchange_of(source)
+            return VolumePlace(version=version, why=why)
+        return VolumePlace(
+            version=version,
+            source=source.id,
+            source_name=get_node_name(source),
+            addr=get_exchange_address(source),
         )
 
-    async def claim(self, node_id: str, asked: Asked) -> int:
-        """From now on the volume is on the caller's node. Raises OutOfDate, VolumeBusy."""
-        task, _ = self._task(node_id, asked)
+    async def claim(self, node_id: str, asked: VolumeQuestion) -> int:
+        """Record that the volume is on the caller's node from now on. Raises OutOfDate,
+        VolumeBusy.
+        """
+        task, _ = self._get_task(node_id, asked)
         tables = self._store.tables
         found = tables.find_named(Volume, asked.volume)
         if (found.version if found is not None else 0) != asked.version:
             raise OutOfDate
         if found is None:
-            new = Volume(id=new_id(), name=asked.volume, node_id=node_id, task_id=task.id)
+            new = Volume(id=generate_id(), name=asked.volume, node_id=node_id, task_id=task.id)
             return await self._store.apply(Create(new))
         self._check_free(found, task)
         copies = {each: copy for each, copy in found.copies.items() if each != node_id}
@@ -147,9 +161,9 @@ class VolumePlaces:
         node = self._store.tables.find(Node, holder.node_id)
         is_there = node is not None and node.status.state != NodeState.DOWN
         if holder.status.state >= TaskState.STARTING and node is not None and is_there:
-            raise VolumeBusy(volume.name, f"task {holder.name} on node {label(node)}")
+            raise VolumeBusy(volume.name, f"task {holder.name} on node {get_node_name(node)}")
 
-    async def copied(self, node_id: str, asked: Asked) -> None:
+    async def copied(self, node_id: str, asked: VolumeQuestion) -> None:
         """Record that the caller has just made a whole copy, for its task or after an offer.
 
         Raises ObjectMissing, Denied, OutOfDate.
@@ -160,12 +174,12 @@ class VolumePlaces:
                 return
         raise OutOfDate
 
-    def _plan_copy(self, node_id: str, asked: Asked) -> list[Change]:
+    def _plan_copy(self, node_id: str, asked: VolumeQuestion) -> list[Change]:
         tables = self._store.tables
         changes: list[Change] = []
         if asked.task:
-            task, mode = self._task(node_id, asked)
-            home = whereabouts(tables, task, asked.volume, mode).node_id
+            task, mode = self._get_task(node_id, asked)
+            home = locate_volume(tables, task, asked.volume, mode).node_id
             if not home:
                 raise Denied(f"no node has volume {asked.volume}")
         else:
@@ -176,29 +190,33 @@ class VolumePlaces:
         copy = VolumeCopy(mark=asked.mark, taken_ns=gotime.now_ns(), task_id=asked.task)
         found = tables.find_named(Volume, asked.volume)
         if found is None:
-            new = Volume(id=new_id(), name=asked.volume, node_id=home, copies={node_id: copy})
+            new = Volume(id=generate_id(), name=asked.volume, node_id=home, copies={node_id: copy})
             return [*changes, Create(new)]
         return [*changes, Update(replace(found, copies={**found.copies, node_id: copy}))]
 
-    def check_allowed(self, source_id: str, asked: Asked) -> None:
-        """Whether `asked.node` may have the volume from the caller. Raises Denied."""
+    def check_allowed(self, source_id: str, asked: VolumeQuestion) -> None:
+        """Raise Denied unless `asked.node` may fetch the volume from the caller."""
         try:
-            task, mode = self._task(asked.node, asked)
+            task, mode = self._get_task(asked.node, asked)
         except NotFound as error:
             raise Denied(f"node {asked.node} has no task for volume {asked.volume}") from error
-        if whereabouts(self._store.tables, task, asked.volume, mode).node_id != source_id:
+        if locate_volume(self._store.tables, task, asked.volume, mode).node_id != source_id:
             raise Denied(f"volume {asked.volume} isn't on this node any more")
 
-    def offered(self, node_id: str, asked: Asked) -> Target:
+    def offered(self, node_id: str, asked: VolumeQuestion) -> VolumePeer:
         """Return the address of the node that offers the caller a volume. Raises Denied."""
         source = self._get_sender(node_id, asked)
-        return Target(node=source.id, name=label(source), addr=exchange_of(source))
+        return VolumePeer(
+            node=source.id, name=get_node_name(source), addr=get_exchange_address(source)
+        )
 
-    def _get_sender(self, node_id: str, asked: Asked) -> Node:
+    def _get_sender(self, node_id: str, asked: VolumeQuestion) -> Node:
         """Return `asked.node` if it may send the volume and has offered it. Raises Denied."""
         source = self._check_sender(asked.node, asked.volume)
         if (asked.volume, node_id) not in source.offers:
-            raise Denied(f"node {label(source)} hasn't offered volume {asked.volume} to this node")
+            raise Denied(
+                f"node {get_node_name(source)} hasn't offered volume {asked.volume} to this node"
+            )
         return source
 
     def _check_sender(self, node_id: str, name: str) -> Node:
@@ -214,12 +232,15 @@ class VolumePlaces:
         if volume is None and not is_trusted:
             raise Denied(
                 f"volume {name} doesn't move with a task, so a worker may send it only after this "
-                f"on a manager: sampan node update --label-add {MAY_SEND}=true {label(node)}"
+                f"on a manager: sampan node update --label-add {MAY_SEND}=true "
+                f"{get_node_name(node)}"
             )
         return node
 
     async def outdated(self, node_id: str, names: list[str]) -> dict[str, str]:
-        """Of these volumes of the caller those that it needn't have any more, and what to do."""
+        """Return which of the caller's volumes it should remove or set aside; forget those
+        copies.
+        """
         tables, found = self._store.tables, {}
         for name in names:
             volume = tables.find_named(Volume, name)
@@ -238,20 +259,22 @@ class VolumePlaces:
             found[name] = SET_ASIDE if node_id in volume.given_up else REMOVE
         return found
 
-    async def target(self, node_id: str, asked: Asked) -> Target:
-        """For the caller, which wants to send its volume there. Raises NoSuch, Conflict."""
+    async def target(self, node_id: str, asked: VolumeQuestion) -> VolumePeer:
+        """Note the caller's offer of a volume; return the receiver. Raises NoSuch, Conflict,
+        Denied.
+        """
         tables = self._store.tables
         node = find(tables, Node, asked.node)
         volume = tables.find_named(Volume, asked.volume)
         if volume is not None and volume.node_id != node_id:
             home = tables.find(Node, volume.node_id)
-            name = label(home) if home is not None else volume.node_id
+            name = get_node_name(home) if home is not None else volume.node_id
             raise Conflict(f"volume {asked.volume} is on node {name}: send it from there")
         if node.id == node_id:
-            raise Conflict(f"volume {asked.volume} is on node {label(node)} already")
-        if node.status.state == NodeState.DOWN or not exchange_of(node):
+            raise Conflict(f"volume {asked.volume} is on node {get_node_name(node)} already")
+        if node.status.state == NodeState.DOWN or not get_exchange_address(node):
             word = "is down" if node.status.state == NodeState.DOWN else "is of an older version"
-            raise Conflict(f"node {label(node)} {word}")
+            raise Conflict(f"node {get_node_name(node)} {word}")
         self._check_sender(node_id, asked.volume)
         offer = (asked.volume, node.id)
 
@@ -260,12 +283,12 @@ class VolumePlaces:
             return replace(sender, offers=(*others, offer)[-MOST_OFFERS:])
 
         await update_node(self._store, node_id, add_offer)
-        return Target(node=node.id, name=label(node), addr=exchange_of(node))
+        return VolumePeer(node=node.id, name=get_node_name(node), addr=get_exchange_address(node))
 
-    def _task(self, node_id: str, asked: Asked) -> tuple[Task, str]:
-        """With `yes` or `force`. Raises ObjectMissing."""
+    def _get_task(self, node_id: str, asked: VolumeQuestion) -> tuple[Task, str]:
+        """Return the node's wanted task and its volume's mode. Raises ObjectMissing."""
         task = self._store.tables.find(Task, asked.task)
-        mode = moving_volumes(task).get(asked.volume) if task is not None else None
+        mode = map_moving_volumes(task).get(asked.volume) if task is not None else None
         if task is None or task.node_id != node_id or mode is None or not is_wanted(task):
             raise ObjectMissing("task", asked.task)
         return task, mode

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from integration.swarm.membership import Lab, parts
 from sampan.lib.workers import Workers
 from sampan.swarm.etcd.external import ExternalEtcd
-from sampan.swarm.etcd.process import free_port
+from sampan.swarm.etcd.process import find_free_port
 from sampan.swarm.membership.addresses import Interface
 from sampan.swarm.membership.files import NodeFiles
 from sampan.swarm.node.node import SwarmNode
@@ -26,8 +26,8 @@ def listens(endpoint):
 def plain_etcd(folder, host="127.0.0.1", port=0, *, netns=None, scheme="", options=()):
     """Its endpoint, of TLS with `options` alone. In `netns` it isn't waited for."""
     scheme = scheme or ("https" if options else "http")
-    endpoint = f"{scheme}://{host}:{port or free_port()}"
-    peer = f"http://{host}:{2380 if netns else free_port()}"
+    endpoint = f"{scheme}://{host}:{port or find_free_port()}"
+    peer = f"http://{host}:{2380 if netns else find_free_port()}"
     inside = ["nsenter", f"--net={netns}", "--"] if netns else []
     process = subprocess.Popen(
         [

@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager, suppress
 from integration.swarm.membership import port
 from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, EtcdSilent
 from sampan.swarm.etcd.members import Members
-from sampan.swarm.etcd.process import EtcdProcess, MemberSettings, free_port
+from sampan.swarm.etcd.process import EtcdProcess, MemberSettings, find_free_port
+from sampan.swarm.store.encryption import ObjectCipher
 from sampan.swarm.store.etcd import EtcdStore
-from sampan.swarm.store.sealing import Sealer
 
 NAMES = ("a", "b", "c")
 
@@ -18,7 +18,7 @@ NAMES = ("a", "b", "c")
 class Cluster:
     def __init__(self, folder, data_key):
         self.folder = folder
-        self.sealer = Sealer([data_key])
+        self.sealer = ObjectCipher([data_key])
         self.peers = {name: f"127.0.0.1:{port()}" for name in NAMES}
         self.processes, self.clients, self.running = {}, {}, {}
 
@@ -27,7 +27,7 @@ class Cluster:
         settings = MemberSettings(
             name=name,
             data_dir=self.folder / name,
-            client_port=free_port(),
+            client_port=find_free_port(),
             peer_listen=peer,
             peer_advertise=peer,
             initial={other: f"http://{where}" for other, where in self.peers.items()},

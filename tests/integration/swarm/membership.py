@@ -11,12 +11,12 @@ import pytest
 from sampan.lib.workers import Workers
 from sampan.swarm.membership.addresses import Interface
 from sampan.swarm.membership.files import NodeFiles
-from sampan.swarm.node import joining as swarm_joining
+from sampan.swarm.node import join as swarm_joining
 from sampan.swarm.node import member as swarm_member
 from sampan.swarm.node.duties import Duties, ManagerSide
 from sampan.swarm.node.identity import PEER_PORT_OFFSET
 from sampan.swarm.node.node import SwarmNode
-from sampan.swarm.tokens import JoinToken, ca_digest
+from sampan.swarm.tokens import JoinToken, compute_ca_digest
 from sampan.wire.swarm import SwarmSpec
 from sampan.wire.swarm_views import InitRequest, JoinRequest
 
@@ -104,7 +104,7 @@ class Lab:
     def token(self, at, role):
         cluster = self.nodes[at].cluster()
         secret = cluster.manager_token_secret if role == "manager" else cluster.worker_token_secret
-        return str(JoinToken(ca_digest(cluster.ca_certificate.encode()), secret))
+        return str(JoinToken(compute_ca_digest(cluster.ca_certificate.encode()), secret))
 
 
 async def until(condition, limit_s=60):

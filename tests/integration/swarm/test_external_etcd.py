@@ -14,10 +14,10 @@ from integration.swarm.lab import Lab
 from integration.swarm.membership import until
 from sampan.errors import Conflict, InvalidArgument, SampanError
 from sampan.swarm import ca
-from sampan.swarm.etcd.client import EtcdClient, encoded, range_end
+from sampan.swarm.etcd.client import EtcdClient, encode_base64, find_range_end
 from sampan.swarm.etcd.external import ExternalEtcd
 from sampan.swarm.model import Cluster, Config, Node
-from sampan.swarm.node import joining as swarm_joining
+from sampan.swarm.node import join as swarm_joining
 from sampan.swarm.node import member as swarm_member
 from sampan.swarm.node import node as swarm
 from sampan.swarm.store.interface import Create, Update
@@ -61,7 +61,11 @@ def leads(node):
 async def keys(endpoint, prefix):
     client = EtcdClient([endpoint])
     try:
-        body = {"key": encoded(prefix), "range_end": encoded(range_end(prefix)), "keys_only": True}
+        body = {
+            "key": encode_base64(prefix),
+            "range_end": encode_base64(find_range_end(prefix)),
+            "keys_only": True,
+        }
         return len((await client.call("/v3/kv/range", body)).get("kvs", []))
     finally:
         await client.close()
@@ -182,9 +186,9 @@ def test_as_many_changes_at_once_as_an_etcd_takes_by_default(tmp_path, endpoint)
 
 def signed(folder):
     """An etcd's CA, and a certificate by it for both ends."""
-    root, key = ca.new_root(), ca.new_key()
-    identity = ca.Identity(node_id="etcd", role="manager", cluster_id="x")
-    certificate = ca.sign(root, ca.request(key), identity, addresses=("127.0.0.1",))
+    root, key = ca.generate_root(), ca.generate_key()
+    identity = ca.NodeSubject(node_id="etcd", role="manager", cluster_id="x")
+    certificate = ca.sign(root, ca.make_request(key), identity, addresses=("127.0.0.1",))
     files = [folder / name for name in ("ca.pem", "cert.pem", "key.pem")]
     for path, content in zip(files, (root.certificate, certificate, key), strict=True):
         path.write_bytes(content)

@@ -2,16 +2,23 @@
 
 import asyncio
 import socket
+from types import NoneType
 
 import pytest
 from msgspec.structs import replace
 
 from integration.swarm.membership import lab, request, until
 from sampan.errors import Internal, InvalidArgument, SampanError, Unauthenticated, Unavailable
-from sampan.swarm.membership.documents import CertificateRequest, Issued, Membership
+from sampan.swarm.membership.documents import (
+    CERTIFICATE,
+    JOIN,
+    MEMBERSHIP,
+    CertificateRequest,
+)
 from sampan.swarm.model import Network, Node
-from sampan.swarm.peer.client import PeerClient, Unreachable
-from sampan.swarm.peer.credentials import Credentials, stranger
+from sampan.swarm.peer.client import NodeUnreachable, PeerClient
+from sampan.swarm.peer.credentials import NodeCredentials, make_stranger_context
+from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import NoQuorum, Remove, Update
 from sampan.wire.swarm import LockConfig, SwarmSpec
@@ -75,26 +82,26 @@ def test_who_is_let_in(tmp_path):
                 await refused.join(request(nodes.address("one"), wrong, 30998))
             assert refused.standing().LocalNodeState == "inactive"
         worker = await nodes.join("worker", "one", "worker")
-        credentials = Credentials(worker._files.tls)
+        credentials = NodeCredentials(worker._files.tls)
         client = PeerClient(credentials.client)
         at = nodes.address("one")
         with pytest.raises(SampanError, match="not allowed for a worker"):
-            await client.call(at, "POST", "/cluster/managers", {}, kind=bytes)
-        anonymous = PeerClient(lambda: stranger(None))
+            await client.call(at, JOIN, {})
+        anonymous = PeerClient(lambda: make_stranger_context(None))
         with pytest.raises(Unauthenticated):
-            await anonymous.call(at, "GET", "/cluster/membership", kind=Membership)
+            await anonymous.call(at, MEMBERSHIP, None)
         with pytest.raises(SampanError, match="valid join token"):
             nonsense = CertificateRequest(csr="nonsense")
-            await anonymous.call(at, "POST", "/ca/certificate", nonsense, kind=Issued)
+            await anonymous.call(at, CERTIFICATE, nonsense)
         # a worker's certificate opens no door of the store
         peer_port = one._member.manager.process.settings.peer_advertise
-        with pytest.raises((Unreachable, SampanError)):
-            await client.call(peer_port, "GET", "/members", kind=bytes)
+        with pytest.raises((NodeUnreachable, SampanError)):
+            await client.call(peer_port, PeerMethod("/members", NoneType, bytes, verb="GET"), None)
         await one.store().apply(Remove(node_of(one, worker.node_id)))
         with pytest.raises(Unauthenticated):
-            await client.call(at, "GET", "/cluster/membership", kind=Membership)
+            await client.call(at, MEMBERSHIP, None)
         for each in (client, anonymous):
-            await each.close()
+            await each.aclose()
 
     run(tmp_path, test)
 

@@ -19,8 +19,8 @@ from sampan.lib.dataclass import replace
 from sampan.lib.workers import Workers
 from sampan.swarm import model
 from sampan.swarm.etcd.backups import Backups, restore
+from sampan.swarm.store.encryption import generate_data_key
 from sampan.swarm.store.interface import Create, NoQuorum, OutOfDate, Update
-from sampan.swarm.store.sealing import new_data_key
 from sampan.wire.swarm import ConfigSpec
 
 pytestmark = pytest.mark.integration
@@ -28,14 +28,14 @@ pytestmark = pytest.mark.integration
 
 def run(tmp_path, test):
     async def main():
-        async with cluster(tmp_path, new_data_key()) as members:
+        async with cluster(tmp_path, generate_data_key()) as members:
             await test(members)
 
     asyncio.run(main())
 
 
 def config(name):
-    return model.Config(id=model.new_id(), spec=ConfigSpec(Name=name))
+    return model.Config(id=model.generate_id(), spec=ConfigSpec(Name=name))
 
 
 def with_text(item, text):

@@ -8,9 +8,9 @@ import pytest
 from integration.swarm.external import ExternalLab, plain_etcd
 from integration.swarm.membership import Lab, until
 from integration.swarm.test_external_etcd import etcdctl, leads, run
-from sampan.swarm.etcd import process, upkeep
-from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, Login, encoded
-from sampan.swarm.etcd.upkeep import KEPT_FOR_OTHERS_S, KEPT_S, Upkeep
+from sampan.swarm.etcd import process, quota
+from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, Login, encode_base64
+from sampan.swarm.etcd.quota import KEPT_FOR_OTHERS_S, KEPT_S, Upkeep
 from sampan.swarm.model import Config
 from sampan.swarm.store.etcd import WriteRefused
 from sampan.swarm.store.interface import Create, Remove
@@ -29,7 +29,7 @@ def endpoint(tmp_path):
 
 
 def big(name):
-    data = encoded(name.encode() * (400_000 // len(name)))
+    data = encode_base64(name.encode() * (400_000 // len(name)))
     return Config(id=name, spec=ConfigSpec(Name=name, Data=data))
 
 
@@ -60,8 +60,8 @@ async def fill(one):
 
 
 def check_the_way_out(lab, monkeypatch):
-    monkeypatch.setattr(upkeep, "PERIOD_S", 0.2)
-    monkeypatch.setattr(upkeep, "ALARMED_S", 0.2)
+    monkeypatch.setattr(quota, "PERIOD_S", 0.2)
+    monkeypatch.setattr(quota, "ALARMED_S", 0.2)
 
     async def test(lab):
         one = await lab.init("one")
@@ -105,7 +105,7 @@ async def put(client, key, count=1, size=10):
     """The revision of the first one."""
     first = 0
     for _ in range(count):
-        body = {"key": encoded(key), "value": encoded(b"x" * size)}
+        body = {"key": encode_base64(key), "value": encode_base64(b"x" * size)}
         answer = await client.call("/v3/kv/put", body)
         first = first or int(answer["header"]["revision"])
     return first
@@ -123,7 +123,9 @@ async def fill_to(client, share):
 
 async def is_kept(client, revision):
     try:
-        await client.call("/v3/kv/range", {"key": encoded("/own/x"), "revision": str(revision)})
+        await client.call(
+            "/v3/kv/range", {"key": encode_base64("/own/x"), "revision": str(revision)}
+        )
     except EtcdRefused as error:
         if "compacted" in error.message:
             return False
@@ -157,11 +159,11 @@ def test_what_others_use_is_left_while_there_is_room(endpoint):
             await keeper.look()
             assert await is_kept(client, first)
             assert not keeper.warnings
-            await fill_to(client, upkeep.EARLY)
+            await fill_to(client, quota.EARLY)
             await keeper.look()
             assert await is_kept(client, first)
             assert "others use it as well" in keeper.warnings[0]
-            await fill_to(client, upkeep.SCARCE)
+            await fill_to(client, quota.SCARCE)
             clock.now += KEPT_FOR_OTHERS_S
             await keeper.look()
             assert not await is_kept(client, first), "before nobody can write any more"

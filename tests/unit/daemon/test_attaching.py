@@ -6,12 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.daemon import attaching as module
-from sampan.daemon.attaching import Attaching
+from sampan.daemon.attaching import ContainerAttacher
 from sampan.errors import NotFound
 from sampan.network.model import NoSuchNetwork
 from sampan.network.overlay.attacher import NoPlace, Place
 from sampan.swarm.attachments import AttachmentWanted
-from sampan.swarm.model import Attachment, Task
+from sampan.swarm.model import Task, TaskAttachment
 from sampan.wire.services import AttachedContainer, TaskSpec
 
 pytestmark = pytest.mark.anyio
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.anyio
 TASK = Task(
     id="t1",
     spec=TaskSpec(NetworkAttachmentSpec=AttachedContainer(ContainerID="c1")),
-    networks=(Attachment(network_id="n1", addresses=("10.0.1.5/24",)),),
+    networks=(TaskAttachment(network_id="n1", addresses=("10.0.1.5/24",)),),
 )
 
 
@@ -52,7 +52,7 @@ class Manager:
 
 async def test_a_place_is_there_once_its_task_is() -> None:
     manager, sandboxes = Manager(), Sandboxes()
-    attaching = Attaching(manager.ask, sandboxes)
+    attaching = ContainerAttacher(manager.ask, sandboxes)
     asking = asyncio.ensure_future(attaching.attach("app", "c1", ("shell",)))
     await asyncio.sleep(0)
     assert not asking.done()
@@ -63,7 +63,7 @@ async def test_a_place_is_there_once_its_task_is() -> None:
 
 async def test_the_task_lasts_until_its_container_left() -> None:
     sandboxes = Sandboxes()
-    attaching = Attaching(Manager().ask, sandboxes)
+    attaching = ContainerAttacher(Manager().ask, sandboxes)
     watching = asyncio.ensure_future(attaching.controller(TASK).wait())
     await asyncio.sleep(0)
     assert not watching.done()  # it may still come
@@ -80,7 +80,7 @@ async def test_a_container_that_restarts_is_not_given_the_place_that_it_left(
 ) -> None:
     monkeypatch.setattr(module, "AGAIN_S", 0)
     manager, sandboxes = Manager(), Sandboxes()
-    attaching = Attaching(manager.ask, sandboxes)
+    attaching = ContainerAttacher(manager.ask, sandboxes)
     watching = asyncio.ensure_future(attaching.controller(TASK).wait())
     sandboxes.there = {"c1"}
     await asyncio.sleep(0)
@@ -90,7 +90,7 @@ async def test_a_container_that_restarts_is_not_given_the_place_that_it_left(
     manager.answers = ["t1", "t1", "t2"]  # the manager hears late that t1 is complete
     asking = asyncio.ensure_future(attaching.attach("app", "c1", ()))
     other = replace(
-        TASK, id="t2", networks=(Attachment(network_id="n1", addresses=("10.0.1.6/24",)),)
+        TASK, id="t2", networks=(TaskAttachment(network_id="n1", addresses=("10.0.1.6/24",)),)
     )
     await attaching.controller(other).start()
     assert await asking == Place("n1", "10.0.1.6")
@@ -98,7 +98,7 @@ async def test_a_container_that_restarts_is_not_given_the_place_that_it_left(
 
 async def test_a_place_stays_while_its_container_comes_back() -> None:
     sandboxes = Sandboxes()
-    attaching = Attaching(Manager().ask, sandboxes)
+    attaching = ContainerAttacher(Manager().ask, sandboxes)
     watching = asyncio.ensure_future(attaching.controller(TASK).wait())
     sandboxes.there = {"c1"}
     await asyncio.sleep(0)
@@ -112,12 +112,12 @@ async def test_a_place_stays_while_its_container_comes_back() -> None:
 
 async def test_a_container_that_never_comes_has_no_place(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "JOINING_S", -1)
-    await Attaching(Manager().ask, Sandboxes()).controller(TASK).wait()
+    await ContainerAttacher(Manager().ask, Sandboxes()).controller(TASK).wait()
 
 
 async def test_failures(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "PATIENCE_S", 0)
-    attaching = Attaching(Manager().ask, Sandboxes())
+    attaching = ContainerAttacher(Manager().ask, Sandboxes())
     with pytest.raises(NoSuchNetwork, match="network nosuch not found"):
         await attaching.attach("nosuch", "c1", ())
     with pytest.raises(NoPlace, match="awaits an address"):

@@ -9,7 +9,7 @@ import pytest
 from sampan.daemon.image_sharing import SharedImages
 from sampan.errors import NotFound
 from sampan.swarm.image_sources import ImageAsked
-from sampan.swarm.peer.client import ManagerCaller, Managers
+from sampan.swarm.peer.client import KnownManagers, ManagerCaller
 from sampan.swarm.store.interface import ObjectMissing
 from sampan.swarm.store.memory import MemoryStore
 from unit.swarm.agent.fake_node import begin, task
@@ -40,8 +40,8 @@ class Loader:
 def test_the_first_manager_that_has_it_whole_is_enough():
     loader = Loader()
     archives = {"a": None, "b": b"half", "c": b"whole"}
-    managers = Managers(archives)
-    managers.in_order = lambda: list(archives)
+    managers = KnownManagers(archives)
+    managers.list_in_order = lambda: list(archives)
     handed = SharedImages(*[None] * 4, loader, None, ManagerCaller(Client(archives), managers))
     asyncio.run(handed.fetch_archive(task("t1")))
     assert loader.loaded == [b"half", b"whole"]

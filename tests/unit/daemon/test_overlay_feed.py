@@ -6,7 +6,7 @@ from contextlib import suppress
 import msgspec
 import pytest
 
-from sampan.daemon.overlay_feed import OverlayFeed, topology
+from sampan.daemon.overlay_feed import OverlayFeed, make_topology
 from sampan.network.overlay.model import (
     MeshPort,
     OverlayName,
@@ -66,7 +66,7 @@ class Network:
 
 
 def test_nothing_is_lost_in_translation() -> None:
-    found = topology(TOLD)
+    found = make_topology(TOLD)
     assert (found.vtep, found.port, found.networks) == ("192.0.2.1", 4790, TOLD.networks)
     assert found.mesh == (MeshPort("tcp", 8080, 80, ("10.0.0.3",)),)
 
@@ -106,8 +106,8 @@ def test_nodes_of_the_first_release_send_and_keep_the_same_forms() -> None:
     older = {**kept, "networks": [{**network, "ingress": False, "created_ns": 0}]}
     assert msgspec.json.decode(msgspec.json.encode(TOLD)) == sent
     assert msgspec.json.decode(msgspec.json.encode(sent), type=NodeNetworks) == TOLD
-    assert msgspec.json.decode(msgspec.json.encode(topology(TOLD))) == kept
-    assert msgspec.json.decode(msgspec.json.encode(older), type=Topology) == topology(TOLD)
+    assert msgspec.json.decode(msgspec.json.encode(make_topology(TOLD))) == kept
+    assert msgspec.json.decode(msgspec.json.encode(older), type=Topology) == make_topology(TOLD)
 
 
 async def test_what_failed_is_tried_again_until_it_is_done() -> None:

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from sampan.daemon import swarm_seat
-from sampan.daemon.swarm_seat import Sought, SwarmSeat, Upgraded
+from sampan.daemon.swarm_seat import DaemonUpgraded, Sought, SwarmSeat
 from sampan.lib.workers import Workers
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkCreate
@@ -109,7 +109,7 @@ def test_new_modules_aren_t_loaded_into_an_old_daemon(tmp_path, monkeypatch):
         made = []
         seat = _seat(tmp_path / "state.json", made)
         monkeypatch.setattr(swarm_seat.provenance, "stamp", lambda: (1, 2))
-        with pytest.raises(Upgraded, match="restart the daemon"):
+        with pytest.raises(DaemonUpgraded, match="restart the daemon"):
             await seat.take()
         assert made == []
 

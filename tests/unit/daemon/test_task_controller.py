@@ -10,12 +10,12 @@ from types import SimpleNamespace
 import pytest
 
 from sampan.daemon import task_controller
-from sampan.daemon.task_controller import ContainerController, PlaceMissing, task_id_of
+from sampan.daemon.task_controller import ContainerController, PlaceMissing, get_task_id
 from sampan.daemon.task_payloads import Payload, PayloadFiles
-from sampan.daemon.task_renewal import stale
+from sampan.daemon.task_renewal import list_stale
 from sampan.lib.dataclass import replace
 from sampan.swarm.agent.dependencies import Dependencies
-from sampan.swarm.model import Attachment, Task
+from sampan.swarm.model import Task, TaskAttachment
 from sampan.wire.services import TaskSpec
 from unit.engine.containers.samples import container
 
@@ -30,9 +30,9 @@ LABELS = {"com.docker.swarm.task.name": "db", "com.docker.swarm.task.id": "t1"}
 
 def test_an_image_can_not_pass_for_a_task():
     made = container("db", Labels=LABELS)
-    assert task_id_of(replace(made, asked_labels=tuple(LABELS))) == "t1"
-    assert task_id_of(replace(made, asked_labels=())) == ""
-    assert task_id_of(replace(made, name="other", asked_labels=tuple(LABELS))) == ""
+    assert get_task_id(replace(made, asked_labels=tuple(LABELS))) == "t1"
+    assert get_task_id(replace(made, asked_labels=())) == ""
+    assert get_task_id(replace(made, name="other", asked_labels=tuple(LABELS))) == ""
 
 
 class Network:
@@ -51,7 +51,7 @@ class Network:
 def test_a_task_waits_for_its_address_instead_of_failing():
     """A stack that is deployed at once after its removal: its networks are told a moment late."""
     network = Network()
-    place = Attachment(network_id="n1", addresses=("10.0.1.5/24", "fd00::5/64"))
+    place = TaskAttachment(network_id="n1", addresses=("10.0.1.5/24", "fd00::5/64"))
     controller = ContainerController(
         SimpleNamespace(network=network),
         Task(id="t1", spec=TaskSpec(), networks=(place,)),
@@ -84,7 +84,7 @@ def test_a_signal_is_sent_though_the_daemon_was_killed_before(tmp_path, monkeypa
     def replace_files(_pid, _files):
         changed.clear()
 
-    monkeypatch.setattr(task_controller, "stale", lambda _pid, _found: list(changed))
+    monkeypatch.setattr(task_controller, "list_stale", lambda _pid, _found: list(changed))
     monkeypatch.setattr(task_controller, "replace_files", replace_files)
     payload = Payload("/run/secrets/a", b"new", os.getuid(), os.getgid(), 0o400, signal="HUP")
     engine = SimpleNamespace(
@@ -97,7 +97,7 @@ def test_a_signal_is_sent_though_the_daemon_was_killed_before(tmp_path, monkeypa
     def renew():
         controller = ContainerController(engine, Task(id="t1", spec=TaskSpec()), None, None)
         monkeypatch.setattr(ContainerController, "_find", lambda _: running)
-        monkeypatch.setattr(ContainerController, "_files", lambda _: [payload])
+        monkeypatch.setattr(ContainerController, "_render_files", lambda _: [payload])
         asyncio.run(controller.renew())
 
     with pytest.raises(Killed):
@@ -117,6 +117,6 @@ def test_files_are_seen_though_the_program_has_another_root(tmp_path):
     command = [sys.executable, "-c", PROGRAM, str(tmp_path / "empty")]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
         program.stdout.readline()
-        assert stale(program.pid, [found]) == []
-        assert stale(program.pid, [replace(found, content=b"other")]) == [0]
+        assert list_stale(program.pid, [found]) == []
+        assert list_stale(program.pid, [replace(found, content=b"other")]) == [0]
         program.stdin.close()

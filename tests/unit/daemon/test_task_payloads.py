@@ -2,7 +2,7 @@ import base64
 
 import pytest
 
-from sampan.daemon.task_payloads import PayloadMissing, payloads
+from sampan.daemon.task_payloads import PayloadMissing, render_payloads
 from sampan.errors import InvalidArgument
 from sampan.swarm.agent.dependencies import Dependencies
 from sampan.swarm.agent.templates import Expander
@@ -46,7 +46,7 @@ def found(
                 configs=(Config(id="c1", spec=spec),),
             )
         )
-    return payloads(task, dependencies, Expander(task, Node(id="n1", spec=NodeSpec())))
+    return render_payloads(task, dependencies, Expander(task, Node(id="n1", spec=NodeSpec())))
 
 
 def test_targets_owners_and_modes():

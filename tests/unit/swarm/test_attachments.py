@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.errors import NotFound
-from sampan.swarm.attachments import Attachments, AttachmentWanted, NotAttachable
+from sampan.swarm.attachments import AttachmentTasks, AttachmentWanted, NotAttachable
 from sampan.swarm.model import Network, Task, TaskStatus
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, Update
@@ -28,7 +28,7 @@ def store() -> MemoryStore:
 
 
 async def test_a_container_gets_a_task_of_its_node(store: MemoryStore):
-    task_id = await Attachments(store).attach("node1", WANTED)
+    task_id = await AttachmentTasks(store).attach("node1", WANTED)
     task = store.tables.find(Task, task_id)
     assert task is not None
     assert (task.node_id, task.service_id, task.desired_state) == (
@@ -44,7 +44,7 @@ async def test_a_container_gets_a_task_of_its_node(store: MemoryStore):
 
 
 async def test_asking_again_gives_the_same_task_while_it_lasts(store: MemoryStore):
-    attachments = Attachments(store)
+    attachments = AttachmentTasks(store)
     first = await attachments.attach("node1", WANTED)
     assert await attachments.attach("node1", replace(WANTED, network="n1")) == first
     assert await attachments.attach("node2", WANTED) != first
@@ -57,7 +57,7 @@ async def test_asking_again_gives_the_same_task_while_it_lasts(store: MemoryStor
 
 async def test_only_attachable_networks(store: MemoryStore):
     with pytest.raises(NotAttachable, match="network closed not manually attachable"):
-        await Attachments(store).attach("node1", replace(WANTED, network="closed"))
+        await AttachmentTasks(store).attach("node1", replace(WANTED, network="closed"))
     with pytest.raises(NotFound, match="network nosuch not found"):
-        await Attachments(store).attach("node1", replace(WANTED, network="nosuch"))
+        await AttachmentTasks(store).attach("node1", replace(WANTED, network="nosuch"))
     assert store.tables.count(Task) == 0

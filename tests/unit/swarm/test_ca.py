@@ -9,31 +9,31 @@ import pytest
 
 from sampan.errors import InvalidArgument
 from sampan.swarm import ca
-from sampan.swarm.ca import Identity
+from sampan.swarm.ca import NodeSubject
 
-WHO = Identity("n0de", "manager", "clu5ter")
+WHO = NodeSubject("n0de", "manager", "clu5ter")
 
 
 @pytest.fixture(scope="module")
 def root():
-    return ca.new_root()
+    return ca.generate_root()
 
 
 def member(root, identity=WHO, **options):
-    key = ca.new_key()
-    return ca.KeyPair(ca.sign(root, ca.request(key), identity, **options), key)
+    key = ca.generate_key()
+    return ca.KeyPair(ca.sign(root, ca.make_request(key), identity, **options), key)
 
 
 def test_a_certificate_says_who_one_is(root):
     found = member(root)
-    assert ca.identity_of(found.certificate) == WHO
+    assert ca.read_identity(found.certificate) == WHO
     assert ca.is_signed_by(found.certificate, root.certificate)
-    assert not ca.is_signed_by(found.certificate, ca.new_root().certificate)
+    assert not ca.is_signed_by(found.certificate, ca.generate_root().certificate)
 
 
 def test_the_root_is_nobody(root):
     with pytest.raises(InvalidArgument, match="not the certificate of a member"):
-        ca.identity_of(root.certificate)
+        ca.read_identity(root.certificate)
 
 
 @pytest.mark.parametrize("text", [b"", b"nonsense", b"-----BEGIN CERTIFICATE REQUEST-----\nAA==\n"])
@@ -45,22 +45,22 @@ def test_a_bad_request_is_refused(root, text):
 def test_life_and_renewal(root):
     now = datetime(2030, 1, 1, tzinfo=UTC)
     found = member(root, life=timedelta(days=10), now=now).certificate
-    assert ca.expires_at(found) == now + timedelta(days=10)
+    assert ca.read_expiry(found) == now + timedelta(days=10)
     for seed in range(20):
-        moment = ca.renew_at(found, random.Random(seed))
+        moment = ca.choose_renewal(found, random.Random(seed))
         assert now + timedelta(days=5) <= moment <= now + timedelta(days=8)
     short = member(root, life=timedelta(seconds=1), now=now).certificate
-    assert ca.expires_at(short) == now + timedelta(hours=1)
+    assert ca.read_expiry(short) == now + timedelta(hours=1)
 
 
 def test_nothing_outlives_the_root(root):
     late = datetime.now(UTC) + ca.ROOT_LIFE - timedelta(days=30)
     found = member(root, now=late).certificate
-    assert ca.expires_at(found) == ca.expires_at(root.certificate)
+    assert ca.read_expiry(found) == ca.read_expiry(root.certificate)
 
 
 def test_what_the_api_shows_of_the_root(root):
-    subject, key = ca.shown(root.certificate)
+    subject, key = ca.describe_root(root.certificate)
     assert base64.b64decode(subject).endswith(b"swarm-ca")
     assert key.startswith("MFkwEwYHKoZIzj0CAQ")
 
@@ -105,12 +105,12 @@ def test_two_members_trust_each_other(tmp_path, root):
 
 
 def test_what_another_ca_signed_is_compared_with_what_was_asked_for():
-    root, other, key = ca.new_root(), ca.new_root(), ca.new_key()
-    csr, identity = ca.request(key), ca.Identity("n1", "worker", "c1")
+    root, other, key = ca.generate_root(), ca.generate_root(), ca.generate_key()
+    csr, identity = ca.make_request(key), ca.NodeSubject("n1", "worker", "c1")
     signed = ca.sign(root, csr, identity)
     assert ca.is_answer(signed, csr, identity, root.certificate)
     assert not ca.is_answer(signed, csr, identity, other.certificate)
-    assert not ca.is_answer(signed, ca.request(ca.new_key()), identity, root.certificate)
-    promoted = ca.Identity("n1", "manager", "c1")
+    assert not ca.is_answer(signed, ca.make_request(ca.generate_key()), identity, root.certificate)
+    promoted = ca.NodeSubject("n1", "manager", "c1")
     assert not ca.is_answer(signed, csr, promoted, root.certificate)
     assert not ca.is_answer(b"nothing", csr, identity, root.certificate)

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from sampan.swarm.model import Attachment, Network, Node, NodeDescription, Task
+from sampan.swarm.model import Network, Node, NodeDescription, Task, TaskAttachment
 from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.scheduler.filters import EncryptionFilter
 from sampan.swarm.scheduler.nodeset import NodeInfo
@@ -17,7 +17,7 @@ def member(number: int, key: str) -> Node:
 
 
 def placed(number: int) -> Task:
-    place = Attachment(network_id="secret", addresses=(f"10.0.1.{number}/24",))
+    place = TaskAttachment(network_id="secret", addresses=(f"10.0.1.{number}/24",))
     return replace(task(f"t{number}"), node_id=f"n{number}", networks=(place,))
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.errors import Denied, NotFound
-from sampan.swarm.image_sources import ImageAsked, ImageSources, check_private, sources_of
+from sampan.swarm.image_sources import ImageAsked, ImageSources, check_private, find_sources
 from sampan.swarm.model import Node, NodeStatus, Service, Task, TaskStatus
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.memory import MemoryStore
@@ -43,7 +43,7 @@ class Tables:
         return made
 
     def sources(self, task):
-        found = sources_of(self.tables, task)
+        found = find_sources(self.tables, task)
         return {source.node for source in found.nodes}, found.soon
 
 
@@ -95,11 +95,11 @@ def test_a_private_image_goes_to_who_has_its_credentials(swarm):
     same = swarm.task("n3", TaskState.PREPARING, service="same")
     assert swarm.sources(same) == ({"n1"}, False)
     sources = ImageSources(swarm.store)
-    assert sources.image_for("n1", ImageAsked(task=same.id, node="n3")) == FIXED
+    assert sources.get_allowed_image("n1", ImageAsked(task=same.id, node="n3")) == FIXED
     with pytest.raises(Denied):
-        sources.image_for("n1", ImageAsked(task="s-n2", node="n2"))
+        sources.get_allowed_image("n1", ImageAsked(task="s-n2", node="n2"))
     with pytest.raises(Denied):
-        sources.image_for("n1", ImageAsked(task=same.id, node="n2"))
+        sources.get_allowed_image("n1", ImageAsked(task=same.id, node="n2"))
     with pytest.raises(NotFound):
         sources.find("n2", ImageAsked(task=same.id))
 

@@ -1,11 +1,11 @@
 import asyncio
 from collections.abc import Iterable
 
-from sampan.swarm.etcd.members import LastManager, Status
+from sampan.swarm.etcd.members import EtcdStatus, LastManager
 from sampan.swarm.leader import STOP_S, STUCK_NS, Leadership
-from sampan.swarm.model import Network, new_id
+from sampan.swarm.model import Network, generate_id
 from sampan.swarm.reconciler import Group, Reconciler
-from sampan.swarm.store.interface import Create, Event, NoQuorum, Update
+from sampan.swarm.store.interface import Create, NoQuorum, StoreEvent, Update
 from sampan.swarm.store.memory import MemoryStore
 from simulation.virtual import NANOS, VirtualClock, run
 
@@ -19,7 +19,7 @@ class _Roster:
         self.leader = "own"
 
     async def status(self):
-        return Status(member="own", leader=self.leader, revision=1, size_bytes=0)
+        return EtcdStatus(member="own", leader=self.leader, revision=1, size_bytes=0)
 
 
 class _Deaf:
@@ -72,7 +72,7 @@ class _Labelled(Reconciler[str]):
     def seed(self) -> Iterable[str]:
         return [network.id for network in self.tables.all(Network)]
 
-    def keys(self, event: Event) -> Iterable[str]:
+    def keys(self, event: StoreEvent) -> Iterable[str]:
         return [event.item.id]
 
     def plan(self, key: str) -> Iterable[Group]:
@@ -91,11 +91,11 @@ async def test_a_leader_that_can_write_nothing_gives_up_its_lead():
 
     leadership = Leadership(roster, lambda: [_Labelled(store, VirtualClock())], hand_over)
     task = asyncio.create_task(leadership.run())
-    await store.apply(Create(Network(id=new_id(), name="n")))
+    await store.apply(Create(Network(id=generate_id(), name="n")))
     await asyncio.sleep(2 * STUCK_NS / NANOS)
     assert not handed
     store.is_cut_off = True
-    await MemoryStore.apply(store, Create(Network(id=new_id(), name="m")))
+    await MemoryStore.apply(store, Create(Network(id=generate_id(), name="m")))
     await asyncio.sleep(2 * STUCK_NS / NANOS)
     assert len(handed) == 1
     task.cancel()

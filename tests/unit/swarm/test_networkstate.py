@@ -7,13 +7,13 @@ import pytest
 
 from sampan.network.overlay.model import OverlayName, OverlayPeer, OverlayState
 from sampan.swarm.model import (
-    Attachment,
-    Endpoint,
     Network,
     Node,
     NodeStatus,
     Service,
+    ServiceEndpoint,
     Task,
+    TaskAttachment,
     TaskStatus,
     VirtualIP,
 )
@@ -39,7 +39,7 @@ def node(name: str, *, state: NodeState = NodeState.READY, version: int = 0) -> 
         spec=NodeSpec(),
         status=NodeStatus(state=state),
         data_path_addr=f"192.0.2.{number}",
-        attachments=(Attachment(network_id="ingress", addresses=(f"10.0.0.{number}/24",)),),
+        attachments=(TaskAttachment(network_id="ingress", addresses=(f"10.0.0.{number}/24",)),),
     )
 
 
@@ -58,7 +58,7 @@ def service(name: str, *, mode: str = "vip", ports: tuple[PortConfig, ...] = ())
     return Service(
         id=f"id-{name}",
         spec=ServiceSpec(Name=name, TaskTemplate=TaskSpec(Networks=[asked])),
-        endpoint=Endpoint(mode=mode, ports=ports, virtual_ips=vips if mode == "vip" else ()),
+        endpoint=ServiceEndpoint(mode=mode, ports=ports, virtual_ips=vips if mode == "vip" else ()),
     )
 
 
@@ -80,8 +80,8 @@ def task(
         status=TaskStatus(state=state),
         desired_state=desired,
         networks=(
-            Attachment(network_id="front", addresses=(f"10.0.1.{number + 10}/24",)),
-            Attachment(network_id="ingress", addresses=(f"10.0.0.{number + 10}/24",)),
+            TaskAttachment(network_id="front", addresses=(f"10.0.1.{number + 10}/24",)),
+            TaskAttachment(network_id="ingress", addresses=(f"10.0.0.{number + 10}/24",)),
         ),
     )
 
@@ -168,7 +168,7 @@ async def test_a_service_without_tasks_keeps_its_name():
 
 
 async def test_a_plain_container_is_called_what_it_was_attached_with():
-    place = Attachment(
+    place = TaskAttachment(
         network_id="front", addresses=("10.0.1.30/24",), aliases=("shell", "0123456789ab")
     )
     plain = Task(
@@ -239,7 +239,7 @@ async def test_a_change_touches_its_own_networks_only():
         spec=TaskSpec(),
         node_id="n1",
         status=TaskStatus(state=TaskState.RUNNING),
-        networks=(Attachment(network_id="back", addresses=("10.0.2.3/24",)),),
+        networks=(TaskAttachment(network_id="back", addresses=("10.0.2.3/24",)),),
     )
     states = NetworkStates(store.tables)
     kept = front(states.of("n1"))

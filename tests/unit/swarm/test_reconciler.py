@@ -1,15 +1,15 @@
 import asyncio
 from collections.abc import Iterable
 
-from sampan.swarm.model import Network, new_id
+from sampan.swarm.model import Network, generate_id
 from sampan.swarm.reconciler import BATCH, Group, Reconciler
 from sampan.swarm.store.interface import (
-    Action,
     Change,
     Create,
-    Event,
     NoQuorum,
     OutOfDate,
+    StoreAction,
+    StoreEvent,
     Update,
 )
 from sampan.swarm.store.memory import MemoryStore
@@ -28,8 +28,8 @@ class _Labelled(Reconciler[str]):
     def seed(self) -> Iterable[str]:
         return [network.id for network in self.tables.all(Network)]
 
-    def keys(self, event: Event) -> Iterable[str]:
-        return () if event.action == Action.REMOVED else (event.item.id,)
+    def keys(self, event: StoreEvent) -> Iterable[str]:
+        return () if event.action == StoreAction.REMOVED else (event.item.id,)
 
     def plan(self, key: str) -> Iterable[Group]:
         network = self.tables.find(Network, key)
@@ -67,7 +67,7 @@ class _Store(MemoryStore):
 
 
 def _networks(count: int) -> list[Create]:
-    return [Create(Network(id=new_id(), name=f"n{number}")) for number in range(count)]
+    return [Create(Network(id=generate_id(), name=f"n{number}")) for number in range(count)]
 
 
 async def _settled(store: _Store, part: _Labelled, seconds: float) -> int:

@@ -7,8 +7,8 @@ import pytest
 
 from sampan.errors import Internal, InvalidArgument
 from sampan.swarm.membership import addresses
-from sampan.swarm.membership.addresses import Addresses
-from sampan.swarm.node.records import listener_at, where_for
+from sampan.swarm.membership.addresses import NodeAddresses
+from sampan.swarm.node.records import open_listener, resolve_addresses
 from sampan.wire.swarm_views import JoinRequest
 
 
@@ -16,7 +16,7 @@ def test_a_port_in_use():
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with pytest.raises(Internal) as refused:
-            listener_at(Addresses("127.0.0.1", port, "", ""))
+            open_listener(NodeAddresses("127.0.0.1", port, "", ""))
     text = f"listen tcp 127.0.0.1:{port}: bind: address already in use"
     assert refused.value.message == text
 
@@ -32,7 +32,7 @@ def test_no_way_to_the_manager(monkeypatch, failure, words):
     def towards(remote):
         raise failure
 
-    monkeypatch.setattr(addresses, "local_towards", towards)
+    monkeypatch.setattr(addresses, "find_source_address", towards)
     with pytest.raises(InvalidArgument) as refused:
-        where_for([], JoinRequest(ListenAddr="0.0.0.0:2377"), "manager.invalid:2377")
+        resolve_addresses([], JoinRequest(ListenAddr="0.0.0.0:2377"), "manager.invalid:2377")
     assert refused.value.message == f"manager.invalid:2377 can't be reached: {words}"

@@ -17,7 +17,7 @@ def following(text, zone, since, count):
     moment = int(datetime.fromisoformat(since).replace(tzinfo=place).timestamp()) * NANOS
     found = []
     for _ in range(count):
-        moment = schedule.next_after(moment)
+        moment = schedule.find_next_after(moment)
         found.append(datetime.fromtimestamp(moment // NANOS, place).strftime("%d %H:%M"))
     return found
 
@@ -52,12 +52,12 @@ def test_no_step_leaves_a_time_out():
         start = int(datetime(2026, 6, random.randrange(1, 28), tzinfo=UTC).timestamp()) // 60 * 60
         minutes = (start + 60 * number for number in range(1, 8 * 1440))
         first = next(m for m in minutes if schedule._fits(schedule._local(m)))
-        assert schedule.next_after(start * NANOS) == first * NANOS
+        assert schedule.find_next_after(start * NANOS) == first * NANOS
 
 
 def test_a_missed_year_takes_no_longer():
     schedule = parse_schedule("@yearly")
-    assert schedule.next_after(0) == int(timedelta(days=365).total_seconds()) * NANOS
+    assert schedule.find_next_after(0) == int(timedelta(days=365).total_seconds()) * NANOS
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from sampan.swarm.tokens import JoinToken, parse_token
 
 
 def test_a_token_is_read_back_as_it_was_written():
-    token = JoinToken(tokens.ca_digest(b"pem"), tokens.new_secret())
+    token = JoinToken(tokens.compute_ca_digest(b"pem"), tokens.generate_secret())
     assert str(token).startswith("SWMTKN-1-")
     assert len(str(token)) == len("SWMTKN-1-") + 50 + 1 + 25
     assert parse_token(f" {token}\n") == token
@@ -16,9 +16,9 @@ def test_a_token_is_read_back_as_it_was_written():
 
 def test_the_digest_is_of_the_pem_bytes_in_base_36():
     number = int(hashlib.sha256(b"some pem").hexdigest(), 16)
-    assert int(tokens.ca_digest(b"some pem"), 36) == number
-    assert JoinToken(tokens.ca_digest(b"some pem"), "").fits(b"some pem")
-    assert not JoinToken(tokens.ca_digest(b"some pem"), "").fits(b"some pem ")
+    assert int(tokens.compute_ca_digest(b"some pem"), 36) == number
+    assert JoinToken(tokens.compute_ca_digest(b"some pem"), "").fits(b"some pem")
+    assert not JoinToken(tokens.compute_ca_digest(b"some pem"), "").fits(b"some pem ")
 
 
 @pytest.mark.parametrize(
@@ -38,7 +38,7 @@ def test_what_is_no_token_is_refused(text):
 
 
 def test_unlock_keys():
-    key = tokens.new_unlock_key()
+    key = tokens.generate_unlock_key()
     assert key.startswith("SWMKEY-1-")
     assert "=" not in key
     assert len(tokens.parse_unlock_key(key)) == 32

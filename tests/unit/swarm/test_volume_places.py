@@ -10,7 +10,7 @@ from sampan.swarm.model import Node, NodeStatus, Task, TaskStatus, Volume
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Remove, Update
 from sampan.swarm.store.memory import MemoryStore
-from sampan.swarm.volume_places import MAY_SEND, Asked, VolumeBusy, VolumePlaces
+from sampan.swarm.volume_places import MAY_SEND, VolumeBusy, VolumePlaces, VolumeQuestion
 from sampan.wire.swarm import NodeSpec
 from simulation.swarm import spec, with_moving_volume
 
@@ -44,14 +44,14 @@ class Places:
         await self.store.apply(Update(replace(found, **parts)))
 
     async def claim(self, node_id, task_id, mark=""):
-        place = self.places.place(node_id, Asked(volume=DATA, task=task_id))
-        asked = Asked(volume=DATA, task=task_id, version=place.version, mark=mark)
+        place = self.places.place(node_id, VolumeQuestion(volume=DATA, task=task_id))
+        asked = VolumeQuestion(volume=DATA, task=task_id, version=place.version, mark=mark)
         return place, await self.places.claim(node_id, asked)
 
     async def send(self, source, target, name=DATA):
-        await self.places.target(source, Asked(volume=name, node=target))
-        self.places.offered(target, Asked(volume=name, node=source))
-        await self.places.copied(target, Asked(volume=name, mark="m", node=source))
+        await self.places.target(source, VolumeQuestion(volume=name, node=target))
+        self.places.offered(target, VolumeQuestion(volume=name, node=source))
+        await self.places.copied(target, VolumeQuestion(volume=name, mark="m", node=source))
 
     async def reach(self, task_id, state):
         await self.change(self.store.tables.find(Task, task_id), status=TaskStatus(state=state))
@@ -84,15 +84,15 @@ async def test_the_first_task_has_its_volume_where_it_is(places):
 
 
 async def test_the_next_one_fetches_it_and_only_from_there(places):
-    place = places.places.place("n2", Asked(volume=DATA, task="t2"))
+    place = places.places.place("n2", VolumeQuestion(volume=DATA, task="t2"))
     assert (place.source, place.addr) == ("n1", "n1:7946")
-    places.places.check_allowed("n1", Asked(volume=DATA, task="t2", node="n2"))
+    places.places.check_allowed("n1", VolumeQuestion(volume=DATA, task="t2", node="n2"))
     with pytest.raises(Denied):
-        places.places.check_allowed("n2", Asked(volume=DATA, task="t2", node="n1"))
+        places.places.check_allowed("n2", VolumeQuestion(volume=DATA, task="t2", node="n1"))
     with pytest.raises(Denied):
-        places.places.check_allowed("n1", Asked(volume="other", task="t2", node="n2"))
+        places.places.check_allowed("n1", VolumeQuestion(volume="other", task="t2", node="n2"))
     with pytest.raises(NotFound):
-        places.places.place("n1", Asked(volume=DATA, task="t2"))
+        places.places.place("n1", VolumeQuestion(volume=DATA, task="t2"))
 
 
 async def test_nobody_claims_it_while_a_task_runs_with_it(places):
@@ -106,11 +106,11 @@ async def test_nobody_claims_it_while_a_task_runs_with_it(places):
 async def test_what_was_fetched_before_another_start_there_is_refused(places):
     ended = TaskStatus(state=TaskState.FAILED)
     await places.change(places.store.tables.find(Task, "t1"), status=ended)
-    seen = places.places.place("n2", Asked(volume=DATA, task="t2"))
+    seen = places.places.place("n2", VolumeQuestion(volume=DATA, task="t2"))
     await places.store.apply(Create(task("t3", "n1", TaskState.STARTING)))
     await places.claim("n1", "t3")
     await places.change(places.store.tables.find(Task, "t3"), status=ended)
-    late = Asked(volume=DATA, task="t2", version=seen.version, mark="m")
+    late = VolumeQuestion(volume=DATA, task="t2", version=seen.version, mark="m")
     with pytest.raises(OutOfDate):
         await places.places.claim("n2", late)
 
@@ -139,7 +139,7 @@ async def test_a_copy_that_was_asked_for_stays(places):
 
 
 async def test_a_copy_of_a_move_that_was_given_up_goes(places):
-    await places.places.copied("n2", Asked(volume=DATA, task="t2", mark="m", node="n1"))
+    await places.places.copied("n2", VolumeQuestion(volume=DATA, task="t2", mark="m", node="n1"))
     assert await places.places.outdated("n2", [DATA]) == {}
     await places.change(places.store.tables.find(Task, "t2"), desired_state=TaskState.SHUTDOWN)
     assert await places.places.outdated("n2", [DATA]) == {DATA: "remove"}
@@ -147,12 +147,12 @@ async def test_a_copy_of_a_move_that_was_given_up_goes(places):
 
 
 async def test_only_the_node_that_has_it_sends_it(places):
-    target = await places.places.target("n1", Asked(volume=DATA, node="n2"))
+    target = await places.places.target("n1", VolumeQuestion(volume=DATA, node="n2"))
     assert (target.node, target.addr) == ("n2", "n2:7946")
     with pytest.raises(Conflict, match="is on node n1: send it from there"):
-        await places.places.target("n2", Asked(volume=DATA, node="n1"))
+        await places.places.target("n2", VolumeQuestion(volume=DATA, node="n1"))
     with pytest.raises(Denied):
-        places.places.offered("n1", Asked(volume=DATA, node="n2"))
+        places.places.offered("n1", VolumeQuestion(volume=DATA, node="n2"))
 
 
 @pytest.mark.parametrize("name", [DATA, "unknown"])
@@ -160,14 +160,14 @@ async def test_only_the_node_that_has_it_sends_it(places):
 async def test_a_copy_without_a_task_needs_an_offer(places, name, source):
     before = places.store.tables.all(Volume)
     with pytest.raises(Denied):
-        await places.places.copied("n2", Asked(volume=name, mark="m", node=source))
+        await places.places.copied("n2", VolumeQuestion(volume=name, mark="m", node=source))
     assert places.store.tables.all(Volume) == before
 
 
 async def test_an_offer_counts_once(places):
     await places.send("n1", "n2")
     with pytest.raises(Denied, match="hasn't offered"):
-        await places.places.copied("n2", Asked(volume=DATA, mark="newer", node="n1"))
+        await places.places.copied("n2", VolumeQuestion(volume=DATA, mark="newer", node="n1"))
 
 
 @pytest.mark.parametrize(
@@ -184,12 +184,16 @@ async def test_a_worker_sends_other_volumes_only_with_a_managers_word(places, tr
 async def test_a_former_task_gives_no_right_to_the_volume(places):
     await places.change(places.store.tables.find(Task, "t2"), desired_state=TaskState.SHUTDOWN)
     with pytest.raises(Denied):
-        places.places.check_allowed("n1", Asked(volume=DATA, task="t2", node="n2"))
+        places.places.check_allowed("n1", VolumeQuestion(volume=DATA, task="t2", node="n2"))
     with pytest.raises(NotFound):
-        await places.places.copied("n2", Asked(volume=DATA, task="t2", mark="m", node="n1"))
+        await places.places.copied(
+            "n2", VolumeQuestion(volume=DATA, task="t2", mark="m", node="n1")
+        )
 
 
 async def test_a_task_does_not_say_where_its_volume_is(places):
     await places.store.apply(Remove(places.record))
-    await places.places.copied("n2", Asked(volume=DATA, task="t2", mark="m", node="nosuchnode"))
+    await places.places.copied(
+        "n2", VolumeQuestion(volume=DATA, task="t2", mark="m", node="nosuchnode")
+    )
     assert places.record.node_id == "n1"

@@ -21,8 +21,8 @@ from sampan.errors import SampanError, Unavailable
 from sampan.lib.clock import NANOS, Clock
 from sampan.lib.log import fields
 from sampan.swarm.agent.executor import Executor
-from sampan.swarm.agent.link import Link, Managers
-from sampan.swarm.agent.log_sending import LogSending
+from sampan.swarm.agent.link import ManagerLink, ManagerPicker
+from sampan.swarm.agent.log_publisher import LogPublisher
 from sampan.swarm.agent.reports import Reports
 from sampan.swarm.agent.worker import Worker
 from sampan.swarm.concurrency import cancel_all, run_until_first
@@ -37,7 +37,7 @@ from sampan.swarm.messages import (
     Myself,
     Welcome,
 )
-from sampan.swarm.messages import Managers as ManagersTold
+from sampan.swarm.messages import ManagerAddresses as ManagersTold
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +51,7 @@ class SessionEnded(Unavailable):
 
 
 class Agent:
-    """`run` until it is cancelled."""
+    """Keeps a session with some manager and passes its assignments to the worker."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class Agent:
         executor: Executor,
         worker: Worker,
         reports: Reports,
-        managers: Managers,
+        managers: ManagerPicker,
         clock: Clock,
         data_path_addr: str = "",
         exchange_addr: str = "",
@@ -79,14 +79,14 @@ class Agent:
         await self._worker.start()
         try:
             while True:
-                await self._one_session()
+                await self._try_session()
                 await self._clock.sleep(int(self._pause_ns * random.uniform(0.5, 1)))  # noqa: S311 - no secret
                 grown = max(SHORTEST_PAUSE_NS, self._pause_ns * 2)
                 self._pause_ns = min(grown, LONGEST_PAUSE_NS)
         finally:
             await self._worker.close()
 
-    async def _one_session(self) -> None:
+    async def _try_session(self) -> None:
         try:
             link = self._managers.pick()
         except SampanError as error:
@@ -107,8 +107,8 @@ class Agent:
         finally:
             self.connected_to = ""
 
-    async def _hold(self, link: Link) -> None:
-        """Returns when the manager said goodbye; whatever else ends it is raised."""
+    async def _hold(self, link: ManagerLink) -> None:
+        """Run one session. Return when the manager says goodbye; raise whatever else ends it."""
         hello = Hello(
             description=await self._executor.describe(),
             revision=self._revision,
@@ -123,8 +123,8 @@ class Agent:
             self._managers.answered(link)
             self.connected_to = link.address
             log.info(fields("agent.session", manager=link.address, id=welcome.session))
-            logs = LogSending(self._executor, self._worker, link, welcome.session)
-            self._worker.farewells.meet(link, welcome.session)
+            logs = LogPublisher(self._executor, self._worker, link, welcome.session)
+            self._worker.farewells.begin_session(link, welcome.session)
             try:
                 await run_until_first(
                     self._listen(messages, logs, partial(link.passed, welcome.session)),
@@ -132,7 +132,7 @@ class Agent:
                     self._report(link, welcome.session),
                 )
             finally:
-                self._worker.farewells.part()
+                self._worker.farewells.end_session()
                 await logs.close()
         self._managers.failed(link)  # it goes: another one first
         self._pause_ns = 0
@@ -140,10 +140,10 @@ class Agent:
     async def _listen(
         self,
         messages: AsyncIterator[Down],
-        logs: LogSending,
+        logs: LogPublisher,
         passed: Callable[[int], Awaitable[None]],
     ) -> None:
-        async with aclosing(take_in(messages)) as news:
+        async with aclosing(coalesce_messages(messages)) as news:
             async for message in news:
                 match message:
                     case Assigned():
@@ -166,21 +166,21 @@ class Agent:
                         continue
         raise SessionEnded
 
-    async def _beat(self, link: Link, welcome: Welcome) -> None:
+    async def _beat(self, link: ManagerLink, welcome: Welcome) -> None:
         period_ns = welcome.period_ns
         while True:
             await self._clock.sleep(int(period_ns * random.uniform(0.8, 1)))  # noqa: S311 - no secret
             period_ns = await link.beat(welcome.session)
 
-    async def _report(self, link: Link, session: str) -> None:
+    async def _report(self, link: ManagerLink, session: str) -> None:
         while True:
-            batch = await self._reports.batch()
+            batch = await self._reports.wait_for_batch()
             await link.report(session, batch)
             self._reports.confirm(batch)
 
 
 def add_message(waiting: list[Down], message: Down) -> None:
-    """The networks of the newest go first: tasks of earlier ones may begin in them."""
+    """Append a message; its networks replace those of the first waiting assignment."""
     if isinstance(message, Assigned) and message.networks is not None:
         for index, earlier in enumerate(waiting):
             if isinstance(earlier, Assigned):
@@ -190,8 +190,10 @@ def add_message(waiting: list[Down], message: Down) -> None:
     waiting.append(message)
 
 
-async def take_in(messages: AsyncIterator[Down]) -> AsyncGenerator[Down, None]:
-    """The same messages, less what is outdated. Ends, or fails, as `messages` does."""
+async def coalesce_messages(messages: AsyncIterator[Down]) -> AsyncGenerator[Down, None]:
+    """Read messages ahead and yield them in order, dropping network states that are outdated.
+    Applying networks is most of an assignment's work, and only the newest state counts.
+    """
     waiting: list[Down] = []
     news = asyncio.Event()
 

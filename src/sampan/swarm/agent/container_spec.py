@@ -15,8 +15,8 @@ from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import dataclass
 from sampan.network.bridge.device import mac_of
 from sampan.swarm.agent.templates import Expander
-from sampan.swarm.model import Attachment, Node, Task
-from sampan.swarm.moving import without_move
+from sampan.swarm.model import Node, Task, TaskAttachment
+from sampan.swarm.volume_moves import strip_move
 from sampan.wire.containers import (
     CreateRequest,
     DeviceMapping,
@@ -42,7 +42,7 @@ PREDEFINED = frozenset({"bridge", "host", "none", "default"})
 GRACE_NS = 10_000_000_000
 
 
-class NoContainer(Unsupported):
+class UnsupportedRuntime(Unsupported):
     def __init__(self) -> None:
         super().__init__("dockerexec: unsupported task runtime")
 
@@ -60,31 +60,33 @@ class PlacedFile:
     target: str
 
 
-def container_of(task: Task) -> ServiceContainer:
-    """Raises NoContainer, ImageRequired."""
+def get_container_spec(task: Task) -> ServiceContainer:
+    """Return the task's container spec. Raises NoContainer, ImageRequired."""
     container = task.spec.ContainerSpec
     if container is None or task.spec.PluginSpec is not None:
-        raise NoContainer
+        raise UnsupportedRuntime
     if not container.Image:
         raise ImageRequired
     return container
 
 
-def create_request(
+def make_create_request(
     task: Task,
     node: Node,
     *,
     log_driver: DriverConfig | None = None,
     files: Sequence[PlacedFile] = (),
 ) -> CreateRequest:
-    """`log_driver` is the swarm's. Raises InvalidArgument for what can't be, BadTemplate."""
-    container, expander = container_of(task), Expander(task, node)
-    ports = host_ports(task)
+    """Return the request that creates the task's container. `log_driver` is the swarm's default.
+    Raises InvalidArgument, BadTemplate.
+    """
+    container, expander = get_container_spec(task), Expander(task, node)
+    ports = list_host_ports(task)
     return CreateRequest(
         Image=container.Image,
         Hostname=expander.expand(container.Hostname, "hostname"),
         User=container.User,
-        Env=environment(task, expander),
+        Env=expand_environment(task, expander),
         WorkingDir=container.Dir,
         Entrypoint=container.Command or None,
         Cmd=container.Args or None,
@@ -92,15 +94,15 @@ def create_request(
         OpenStdin=container.OpenStdin,
         StopSignal=container.StopSignal,
         Healthcheck=container.Healthcheck,
-        Labels=labels(task, node),
-        ExposedPorts={_port_key(port): {} for port in ports} or None,
-        HostConfig=_host(task, expander, ports, log_driver, files),
-        NetworkingConfig=NetworkingRequest(EndpointsConfig=_endpoints(task)),
+        Labels=make_labels(task, node),
+        ExposedPorts={_format_port(port): {} for port in ports} or None,
+        HostConfig=_make_host_settings(task, expander, ports, log_driver, files),
+        NetworkingConfig=NetworkingRequest(EndpointsConfig=_make_endpoints(task)),
     )
 
 
-def labels(task: Task, node: Node) -> dict[str, str]:
-    """Those of the service's container, and the six that tell where it belongs."""
+def make_labels(task: Task, node: Node) -> dict[str, str]:
+    """Return the container's own labels and those that name its node, service and task."""
     asked = (task.spec.ContainerSpec.Labels if task.spec.ContainerSpec else None) or {}
     return {
         **asked,
@@ -113,19 +115,19 @@ def labels(task: Task, node: Node) -> dict[str, str]:
     }
 
 
-def environment(task: Task, expander: Expander) -> list[str] | None:
-    asked = container_of(task).Env
+def expand_environment(task: Task, expander: Expander) -> list[str] | None:
+    asked = get_container_spec(task).Env
     return asked and [expander.expand(entry, "env") for entry in asked]
 
 
-def host_ports(task: Task) -> tuple[PortConfig, ...]:
-    """Ports that are published on the node itself."""
+def list_host_ports(task: Task) -> tuple[PortConfig, ...]:
+    """Return the ports that are published on the node itself, not in the routing mesh."""
     ports = task.endpoint.ports if task.endpoint else ()
     return tuple(port for port in ports if port.PublishMode == "host")
 
 
-def grace_s(task: Task) -> int:
-    """Between the stop signal and the kill."""
+def get_grace_s(task: Task) -> int:
+    """Return the seconds between the stop signal and the kill."""
     asked = task.spec.ContainerSpec.StopGracePeriod if task.spec.ContainerSpec else None
     return (GRACE_NS if asked is None else asked) // 1_000_000_000
 
@@ -133,27 +135,27 @@ def grace_s(task: Task) -> int:
 # --- host side ------------------------------------------------------------------------------------
 
 
-def _host(
+def _make_host_settings(
     task: Task,
     expander: Expander,
     ports: Sequence[PortConfig],
     log_driver: DriverConfig | None,
     files: Sequence[PlacedFile],
 ) -> HostSettings:
-    container = container_of(task)
+    container = get_container_spec(task)
     resources = task.spec.Resources or ResourceRequirements()
     limits, dns = resources.Limits, container.DNSConfig
     driver = task.spec.LogDriver or log_driver or DriverConfig()
     bindings = {
-        _port_key(port): [PortBinding(HostPort=str(port.PublishedPort or ""))] for port in ports
+        _format_port(port): [PortBinding(HostPort=str(port.PublishedPort or ""))] for port in ports
     }
     return HostSettings(
-        NetworkMode=_network_mode(task.networks),
+        NetworkMode=_choose_network_mode(task.networks),
         PortBindings=bindings or None,
-        Mounts=[*_mounts(container, expander), *map(_file_mount, files)] or None,
+        Mounts=[*_expand_mounts(container, expander), *map(_make_file_mount, files)] or None,
         NanoCpus=limits.NanoCPUs if limits else 0,
         Memory=limits.MemoryBytes if limits else 0,
-        MemorySwap=_swap(resources),
+        MemorySwap=_compute_swap(resources),
         MemorySwappiness=resources.MemorySwappiness,
         PidsLimit=(limits.Pids or None) if limits else None,
         GroupAdd=container.Groups,
@@ -166,9 +168,9 @@ def _host(
         Ulimits=container.Ulimits,
         OomScoreAdj=container.OomScoreAdj,
         Privileged=container.Privileged,
-        Devices=[device(text) for text in container.Devices or ()] or None,
-        SecurityOpt=list(_security(container.Privileges)) or None,
-        ExtraHosts=list(_extra_hosts(container.Hosts or ())) or None,
+        Devices=[parse_device(text) for text in container.Devices or ()] or None,
+        SecurityOpt=list(_list_security_options(container.Privileges)) or None,
+        ExtraHosts=list(_convert_hosts(container.Hosts or ())) or None,
         Dns=dns.Nameservers if dns else None,
         DnsSearch=dns.Search if dns else None,
         DnsOptions=dns.Options if dns else None,
@@ -176,8 +178,8 @@ def _host(
     )
 
 
-def _swap(resources: ResourceRequirements) -> int:
-    """With the memory, as containers have it; 0 is the kernel's default."""
+def _compute_swap(resources: ResourceRequirements) -> int:
+    """Return the limit of memory plus swap; 0 for the default, -1 for none."""
     if resources.SwapBytes is None or resources.Limits is None:
         return 0
     if resources.SwapBytes < 0:
@@ -185,8 +187,8 @@ def _swap(resources: ResourceRequirements) -> int:
     return resources.Limits.MemoryBytes + resources.SwapBytes
 
 
-def device(text: str) -> DeviceMapping:
-    """/dev/x[:/dev/y[:rwm]], as `docker run --device` takes it."""
+def parse_device(text: str) -> DeviceMapping:
+    """Parse /dev/x[:/dev/y[:rwm]], as `docker run --device` takes it."""
     host, *rest = text.split(":")
     inside, permissions = host, "rwm"
     if len(rest) == 1 and not rest[0].startswith("/"):
@@ -198,8 +200,8 @@ def device(text: str) -> DeviceMapping:
     return DeviceMapping(PathOnHost=host, PathInContainer=inside, CgroupPermissions=permissions)
 
 
-def _mounts(container: ServiceContainer, expander: Expander) -> Iterator[Mount]:
-    for mount in map(without_move, container.Mounts or ()):
+def _expand_mounts(container: ServiceContainer, expander: Expander) -> Iterator[Mount]:
+    for mount in map(strip_move, container.Mounts or ()):
         if mount.Type in {"npipe", "cluster"}:
             raise Unsupported(f"mounts of type {mount.Type} aren't supported")
         volume = mount.VolumeOptions
@@ -217,7 +219,7 @@ def _mounts(container: ServiceContainer, expander: Expander) -> Iterator[Mount]:
         )
 
 
-def _file_mount(file: PlacedFile) -> Mount:
+def _make_file_mount(file: PlacedFile) -> Mount:
     return Mount(
         Type="bind",
         Source=file.host_path,
@@ -227,7 +229,7 @@ def _file_mount(file: PlacedFile) -> Mount:
     )
 
 
-def _security(asked: PrivilegeSettings | None) -> Iterator[str]:
+def _list_security_options(asked: PrivilegeSettings | None) -> Iterator[str]:
     if asked is None:
         return
     if asked.NoNewPrivileges:
@@ -236,7 +238,7 @@ def _security(asked: PrivilegeSettings | None) -> Iterator[str]:
     if seccomp and seccomp.get("Mode") == "unconfined":
         yield "seccomp=unconfined"
     if seccomp and seccomp.get("Mode") == "custom":
-        yield f"seccomp={_decoded(seccomp.get('Profile', ''))}"
+        yield f"seccomp={_decode_profile(seccomp.get('Profile', ''))}"
     if apparmor and apparmor.get("Mode") == "disabled":
         yield "apparmor=unconfined"
     if selinux and selinux.get("Disable"):
@@ -247,16 +249,16 @@ def _security(asked: PrivilegeSettings | None) -> Iterator[str]:
             yield f"label={key.lower()}:{selinux[key]}"
 
 
-def _decoded(profile: str) -> str:
-    """The API has it as base64, being bytes."""
+def _decode_profile(profile: str) -> str:
+    """Decode a seccomp profile from the API's base64."""
     try:
         return msgspec.convert(profile, bytes, strict=False).decode()
     except (msgspec.ValidationError, UnicodeDecodeError) as error:
         raise InvalidArgument("the seccomp profile can't be read") from error
 
 
-def _extra_hosts(entries: Sequence[str]) -> Iterator[str]:
-    """`IP name [alias...]`, as in /etc/hosts, to `name:IP`."""
+def _convert_hosts(entries: Sequence[str]) -> Iterator[str]:
+    """Convert `IP name [alias...]`, as in /etc/hosts, to `name:IP`."""
     for entry in entries:
         address, *names = entry.split()
         for name in names:
@@ -266,21 +268,21 @@ def _extra_hosts(entries: Sequence[str]) -> Iterator[str]:
 # --- networks -------------------------------------------------------------------------------------
 
 
-def _network_mode(networks: Sequence[Attachment]) -> str:
-    """The first network; the default bridge without any."""
+def _choose_network_mode(networks: Sequence[TaskAttachment]) -> str:
+    """Return the first network's id, or the default bridge if there is none."""
     return networks[0].network_id if networks else "default"
 
 
-def _endpoints(task: Task) -> dict[str, EndpointSettings] | None:
-    """The node's own networks, by their names, only where the mode doesn't say all."""
+def _make_endpoints(task: Task) -> dict[str, EndpointSettings] | None:
+    """Return the endpoints by network; None if the network mode alone says all."""
     return {
-        place.network_id: _endpoint(place)
+        place.network_id: _make_endpoint(place)
         for number, place in enumerate(task.networks)
         if number or len(task.networks) > 1 or place.network_id not in PREDEFINED
     } or None
 
 
-def _endpoint(place: Attachment) -> EndpointSettings:
+def _make_endpoint(place: TaskAttachment) -> EndpointSettings:
     bare = [text.partition("/")[0] for text in place.addresses]
     four = next((text for text in bare if ip_address(text).version == 4), "")
     six = next((text for text in bare if ip_address(text).version == 6), "")
@@ -293,5 +295,5 @@ def _endpoint(place: Attachment) -> EndpointSettings:
     )
 
 
-def _port_key(port: PortConfig) -> str:
+def _format_port(port: PortConfig) -> str:
     return f"{port.TargetPort}/{port.Protocol or 'tcp'}"

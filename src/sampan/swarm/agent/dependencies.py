@@ -19,7 +19,7 @@ class Dependencies:
         self.log_driver: DriverConfig | None = None  # the swarm's default
 
     def apply(self, assigned: Assigned) -> frozenset[str]:
-        """The ids of secrets and configs that are others than before."""
+        """Take in an assignment; return the ids of secrets and configs that are new or changed."""
         before = {**self._secrets, **self._configs}
         if assigned.complete:
             self._secrets.clear()
@@ -41,12 +41,12 @@ class Dependencies:
         return self._configs.get(identifier)
 
     def credentials(self, service_id: str) -> str:
-        """As the client sent them (X-Registry-Auth); "" for none."""
+        """Return the service's X-Registry-Auth header as the client sent it, or ""."""
         return self._credentials.get(service_id, "")
 
 
-def files_of(task: Task) -> frozenset[str]:
-    """The ids of a task's secrets and configs."""
+def list_file_ids(task: Task) -> frozenset[str]:
+    """Return the ids of the task's secrets and configs."""
     container = task.spec.ContainerSpec
     if container is None:
         return frozenset()

@@ -1,11 +1,11 @@
-"""What an agent needs of the machine that runs containers, and the failures that it knows.
+"""The interfaces between an agent and the engine that runs its containers, and their errors.
 
-One `Controller` for each task. Its methods are awaited one at a time by the task's manager, may be
+Each task has a controller. The task's manager awaits its methods one at a time. They may be
 cancelled at any await, and are called again after that or after a restart of the daemon: each looks
 at what is there and goes on from it.
 
 Failures: `NotYet` passes by itself and is tried again; `TaskExited` tells how a container ended;
-any other SampanError is final (see advance.py for what it makes of the task).
+any other SampanError is final (see steps.py for what it makes of the task).
 """
 
 from collections.abc import AsyncGenerator, Sequence
@@ -21,7 +21,7 @@ from sampan.wire.services import PortConfig
 
 
 class NotYet(Unavailable):
-    """Something on its way isn't here: a network, a secret, the registry of a moment ago."""
+    """Something that the task needs hasn't arrived: a network, a secret, a volume."""
 
 
 class TaskExited(SampanError):
@@ -40,64 +40,64 @@ UNHEALTHY = "dockerexec: unhealthy container"
 
 
 @dataclass(frozen=True, slots=True)
-class Observed:
-    """What is there of a task: None without a container."""
+class ObservedTask:
+    """A task's container, if it has one, and its host-mode ports."""
 
     container: ContainerStatus | None = None
     ports: tuple[PortConfig, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Used:
+class TaskUsage:
     """Processor time, and the connections that were accepted from others."""
 
     cpu_ns: int = 0
     connections: int = 0
 
 
-class Controller(Protocol):
+class TaskController(Protocol):
     async def prepare(self) -> None:
-        """Image, networks, files; the container is made."""
+        """Fetch the image, check the networks, write the files and create the container."""
 
     async def start(self) -> None:
-        """Returns when it runs; with a health check, when it is healthy. A started one is fine.
-
-        Raises TaskExited also when it ended well before it was healthy.
+        """Start the container unless it was started; wait until it is healthy, if it has a check.
+        Raises TaskExited if it fails before that.
         """
 
     async def wait(self) -> None:
-        """Returns when it ended with 0. Raises TaskExited; an unhealthy one is stopped first."""
+        """Wait until the container ends with 0, or raise TaskExited. Stop it if it is unhealthy."""
 
-    async def used(self) -> Used:
-        """By the running container so far. Raises SampanError."""
+    async def measure_usage(self) -> TaskUsage:
+        """Return the running container's usage since its start. Raises SampanError."""
 
     async def renew(self) -> None:
-        """A secret or config has changed: the running container sees it. At any time, also beside
-        another method. Raises SampanError."""
+        """Show the running container its changed secrets and configs. May be called while another
+        method runs. Raises SampanError.
+        """
 
     async def shutdown(self) -> None:
-        """Stopped with its grace period when this returns. Nothing there, or ended, is fine."""
+        """Stop the container with its grace period, if it runs."""
 
     async def remove(self) -> None:
-        """Nothing of the task is left: container, anonymous volumes, files."""
+        """Remove the task's container, anonymous volumes and files."""
 
-    async def observe(self) -> Observed: ...
+    async def observe(self) -> ObservedTask: ...
 
 
 class Executor(Protocol):
     async def describe(self) -> NodeDescription: ...
 
     async def configure(self, node: Node) -> None:
-        """The node as the store has it; before any task, and with each change."""
+        """Take note of this node as the store has it; called before any task and on each change."""
 
     async def networks(self, networks: NodeNetworks) -> None:
-        """Applied when this returns, or a failure logged: the next state comes anyway."""
+        """Apply the network states. Failures are only logged."""
 
-    def controller(self, task: Task, dependencies: Dependencies) -> Controller:
-        """Touches nothing yet."""
+    def controller(self, task: Task, dependencies: Dependencies) -> TaskController:
+        """Return a controller for the task, without touching any container."""
 
     async def sweep(self, keep: frozenset[str]) -> None:
-        """Remove what belongs to tasks of other ids: left over from a former life."""
+        """Remove the containers and files of all tasks except `keep`."""
 
     def logs(self, task: Task, options: LogOptions) -> AsyncGenerator[Sequence[LogLine], None]:
-        """As many at once as are there. Raises SampanError when the log can't be read."""
+        """Stream the task's log in batches. Raises SampanError if it can't be read."""

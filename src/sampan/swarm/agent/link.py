@@ -1,57 +1,58 @@
-"""How an agent reaches managers: one `Link` to each, over the network or in the same process."""
+"""The interfaces by which an agent reaches managers, over the network or in the same process."""
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
-from sampan.swarm.messages import Down, Hello, LogLines, Report
+from sampan.swarm.messages import Down, Hello, LogLines, TaskReport
 
 
-class Link(Protocol):
-    """One manager. All raise SampanError: Unavailable when it can't be reached, NotFound for a
-    session that it doesn't know (any more)."""
+class ManagerLink(Protocol):
+    """The calls to one manager. All raise Unavailable if it can't be reached, and NotFound for a
+    session that it doesn't know.
+    """
 
     @property
     def address(self) -> str:
-        """Also names it in the log."""
+        """Return the manager's address, which also names it in the log."""
         ...
 
     def session(self, hello: Hello) -> AbstractAsyncContextManager[AsyncIterator[Down]]:
-        """The iteration ends when the manager ends it."""
+        """Open a session; its messages end when the manager ends it."""
         ...
 
     async def beat(self, session: str) -> int:
-        """The period in nanoseconds until the next."""
+        """Send a heartbeat; return the nanoseconds until the next one."""
         ...
 
     async def passed(self, session: str, number: int) -> None:
-        """All that the manager said before that barrier has been carried out."""
+        """Report that all messages before this barrier have been carried out."""
         ...
 
     async def settled(self, session: str, revision: int) -> None:
-        """Returns when no node leads to what was withdrawn at this revision."""
+        """Wait until no node routes to the tasks that were withdrawn at this revision."""
         ...
 
-    async def report(self, session: str, reports: Sequence[Report]) -> None:
-        """They are durable when this returns."""
+    async def report(self, session: str, reports: Sequence[TaskReport]) -> None:
+        """Send statuses of tasks; they are durable when this returns."""
         ...
 
     async def logs(self, session: str, lines: LogLines) -> bool:
-        """False: nobody reads that subscription any more."""
+        """Send log lines; return whether anybody still reads the subscription."""
         ...
 
 
-class Managers(Protocol):
-    """Those that are known."""
+class ManagerPicker(Protocol):
+    """Chooses among the known managers."""
 
-    def pick(self) -> Link:
-        """The next one to try. Raises Unavailable when none is known."""
+    def pick(self) -> ManagerLink:
+        """Return the next manager to try. Raises Unavailable if none is known."""
         ...
 
-    def answered(self, link: Link) -> None: ...
+    def answered(self, link: ManagerLink) -> None: ...
 
-    def failed(self, link: Link) -> None: ...
+    def failed(self, link: ManagerLink) -> None: ...
 
     def learn(self, addresses: Sequence[str]) -> None:
-        """From a manager."""
+        """Replace the known addresses by those that a manager sent."""
         ...

@@ -1,4 +1,4 @@
-"""Managers over the network, for agents: the calls of dispatcher/routes.py.
+"""An agent's links to managers: over the network (dispatcher/routes.py), or within the process.
 
 A manager that says nothing for a while is as good as gone: it keeps the stream alive.
 """
@@ -9,20 +9,20 @@ from contextlib import aclosing, asynccontextmanager
 import msgspec
 
 from sampan.lib.clock import NANOS
-from sampan.swarm.agent.link import Link
+from sampan.swarm.agent.link import ManagerLink
 from sampan.swarm.dispatcher import routes
-from sampan.swarm.dispatcher.dispatcher import PERIOD_NS, Dispatcher
+from sampan.swarm.dispatcher.dispatcher import PERIOD_NS, NodeDispatcher
 from sampan.swarm.dispatcher.logs import LogBroker
 from sampan.swarm.dispatcher.sessions import KEEPALIVE_NS
-from sampan.swarm.messages import DOWN, Down, Hello, LogLines, Report, Welcome
-from sampan.swarm.peer.client import Managers as Addresses
-from sampan.swarm.peer.client import NoManager, PeerClient, Unreachable
+from sampan.swarm.messages import DOWN, Down, Hello, LogLines, TaskReport, Welcome
+from sampan.swarm.peer.client import KnownManagers as Addresses
+from sampan.swarm.peer.client import NodeUnreachable, NoManager, PeerClient
 
 SILENCE_S = 3 * KEEPALIVE_NS / NANOS
 
 
 class PeerLink:
-    """See link.Link."""
+    """The link to a manager on another node."""
 
     def __init__(self, client: PeerClient, address: str) -> None:
         self._client = client
@@ -37,14 +37,16 @@ class PeerLink:
     async def session(self, hello: Hello) -> AsyncIterator[AsyncIterator[Down]]:
         stream = self._client.stream(self._address, routes.SESSION, hello, silence_s=SILENCE_S)
         async with stream as lines:
-            yield self._messages(lines)
+            yield self._decode_messages(lines)
 
-    async def _messages(self, lines: AsyncIterator[bytes]) -> AsyncIterator[Down]:
+    async def _decode_messages(self, lines: AsyncIterator[bytes]) -> AsyncIterator[Down]:
         async for line in lines:
             try:
                 message = DOWN.decode(line)
             except msgspec.DecodeError as error:
-                raise Unreachable(self._address, f"it says what isn't known: {error}") from error
+                raise NodeUnreachable(
+                    self._address, f"it says what isn't known: {error}"
+                ) from error
             if isinstance(message, Welcome):
                 self._period_ns = message.period_ns
             yield message
@@ -62,7 +64,7 @@ class PeerLink:
     async def settled(self, session: str, revision: int) -> None:
         await self._client.call(self._address, routes.SETTLED, routes.Settled(session, revision))
 
-    async def report(self, session: str, reports: Sequence[Report]) -> None:
+    async def report(self, session: str, reports: Sequence[TaskReport]) -> None:
         asked = routes.Reported(session, tuple(reports))
         await self._client.call(self._address, routes.REPORT, asked)
 
@@ -71,7 +73,7 @@ class PeerLink:
 
 
 class PeerManagers:
-    """See link.Managers. `own`: this node's own manager, while it is one, which comes first.
+    """Picks managers for an agent. `own` returns this node's own manager, which comes first.
 
     `addresses` is kept current by the node's membership, which keeps them for the next start too.
     """
@@ -81,19 +83,19 @@ class PeerManagers:
         client: PeerClient,
         addresses: Addresses,
         *,
-        own: Callable[[], Link | None],
+        own: Callable[[], ManagerLink | None],
     ) -> None:
         self._client = client
         self._addresses = addresses
         self._own = own
         self._tried: set[str] = set()
 
-    def pick(self) -> Link:
-        """Each once before any is tried again."""
+    def pick(self) -> ManagerLink:
+        """Return the next manager; each is tried once before any is tried again."""
         own = self._own()
         if own is not None and own.address not in self._tried:
             return own
-        known = self._addresses.in_order()
+        known = self._addresses.list_in_order()
         for address in known:
             if address not in self._tried:
                 return PeerLink(self._client, address)
@@ -104,11 +106,11 @@ class PeerManagers:
             raise NoManager
         return PeerLink(self._client, known[0])
 
-    def answered(self, link: Link) -> None:
+    def answered(self, link: ManagerLink) -> None:
         self._tried.clear()
         self._addresses.answered(link.address)
 
-    def failed(self, link: Link) -> None:
+    def failed(self, link: ManagerLink) -> None:
         self._tried.add(link.address)
         self._addresses.failed(link.address)
 
@@ -118,9 +120,11 @@ class PeerManagers:
 
 
 class LocalLink:
-    """See agent.link.Link."""
+    """The link of a manager's own agent, without a network."""
 
-    def __init__(self, dispatcher: Dispatcher, broker: LogBroker, node_id: str, addr: str) -> None:
+    def __init__(
+        self, dispatcher: NodeDispatcher, broker: LogBroker, node_id: str, addr: str
+    ) -> None:
         self._dispatcher = dispatcher
         self._broker = broker
         self._node_id = node_id
@@ -145,7 +149,7 @@ class LocalLink:
     async def settled(self, session: str, revision: int) -> None:
         await self._dispatcher.settled(self._node_id, session, revision)
 
-    async def report(self, session: str, reports: Sequence[Report]) -> None:
+    async def report(self, session: str, reports: Sequence[TaskReport]) -> None:
         await self._dispatcher.report(self._node_id, session, reports)
 
     async def logs(self, session: str, lines: LogLines) -> bool:

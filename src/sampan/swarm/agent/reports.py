@@ -2,14 +2,14 @@
 
 import asyncio
 
-from sampan.swarm.messages import Report
+from sampan.swarm.messages import TaskReport
 from sampan.swarm.model import TaskStatus
 
 BATCH = 500
 
 
 class Reports:
-    """`add` never waits; one session at a time takes and confirms."""
+    """The queue of statuses to report. `add` never waits; one session at a time sends them."""
 
     def __init__(self) -> None:
         self._waiting: dict[str, TaskStatus] = {}
@@ -20,19 +20,19 @@ class Reports:
         self._news.set()
 
     def forget(self, task_id: str) -> None:
-        """The task is none of this node's any more."""
+        """Drop the waiting status of a task that has left this node."""
         self._waiting.pop(task_id, None)
 
-    async def batch(self) -> tuple[Report, ...]:
-        """At least one; they stay until confirmed."""
+    async def wait_for_batch(self) -> tuple[TaskReport, ...]:
+        """Wait for at least one report; reports stay queued until they are confirmed."""
         while not self._waiting:
             self._news.clear()
             await self._news.wait()
         chosen = list(self._waiting.items())[:BATCH]
-        return tuple(Report(task_id=task_id, status=status) for task_id, status in chosen)
+        return tuple(TaskReport(task_id=task_id, status=status) for task_id, status in chosen)
 
-    def confirm(self, batch: tuple[Report, ...]) -> None:
-        """What changed meanwhile stays."""
+    def confirm(self, batch: tuple[TaskReport, ...]) -> None:
+        """Drop the reports that a manager acknowledged, unless their status changed meanwhile."""
         for report in batch:
             if self._waiting.get(report.task_id) == report.status:
                 del self._waiting[report.task_id]

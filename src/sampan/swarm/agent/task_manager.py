@@ -1,4 +1,4 @@
-"""One task from its assignment to its end: a loop of steps (advance.py), one at a time.
+"""One task from its assignment to its end: a loop of steps (steps.py), one at a time.
 
 A step goes on while newer versions of the task arrive; only the wish that it be over cuts a step
 short. Each new status is shown to `tell` (which saves and reports it) before the next step begins.
@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable
 from sampan.errors import Internal, SampanError
 from sampan.lib.clock import NANOS, Clock
 from sampan.lib.log import fields
-from sampan.swarm.agent import advance
-from sampan.swarm.agent.advance import Step
-from sampan.swarm.agent.executor import Controller, Observed, Used
+from sampan.swarm.agent import steps
+from sampan.swarm.agent.executor import ObservedTask, TaskController, TaskUsage
+from sampan.swarm.agent.steps import TaskStep
 from sampan.swarm.concurrency import run_until_first
 from sampan.swarm.model import Task, TaskStatus
 from sampan.swarm.states import TaskState, has_ended
@@ -27,14 +27,13 @@ Tell = Callable[[Task, TaskStatus], Awaitable[None]]
 
 
 class TaskManager:
-    """`run` until it is cancelled; it never ends by itself. `farewell` returns when a running task
-    may stop."""
+    """Drives one task until cancelled. `farewell` returns when a running task may stop."""
 
     def __init__(
         self,
         task: Task,
         status: TaskStatus,
-        controller: Controller,
+        controller: TaskController,
         tell: Tell,
         clock: Clock,
         *,
@@ -48,19 +47,19 @@ class TaskManager:
         self._farewell = farewell
         self._news = asyncio.Event()
         self._over = asyncio.Event()
-        self._note_wish()
+        self._note_desired()
 
     def assign(self, task: Task) -> None:
-        """A newer version of the task."""
+        """Take a newer version of the task from a manager."""
         self.task = task
         if task.status.state > self.status.state and not has_ended(task.status.state):
             self.status = task.status  # told before a restart that came between two writes
-        self._note_wish()
+        self._note_desired()
         self._news.set()
 
     @property
     def desired(self) -> TaskState:
-        """An orphan, given up by the managers, must not run either."""
+        """Return the desired state; shutdown for a task that the managers have given up."""
         given_up = has_ended(self.task.status.state) and not has_ended(self.status.state)
         return TaskState.SHUTDOWN if given_up else self.task.desired_state
 
@@ -68,7 +67,7 @@ class TaskManager:
         pause_ns = FIRST_PAUSE_NS
         while True:
             self._news.clear()
-            step = advance.next_step(self.desired, self.status.state)
+            step = steps.choose_step(self.desired, self.status.state)
             if step is None:
                 await self._news.wait()
             elif await self._take(step):
@@ -78,16 +77,15 @@ class TaskManager:
                 pause_ns = min(pause_ns * 2, LONGEST_PAUSE_NS)
 
     async def remove(self) -> None:
-        """After `run` was cancelled: end it and leave nothing. Raises SampanError."""
+        """Stop and remove the container, after `run` was cancelled. Raises SampanError."""
         await self._controller.shutdown()
         await self._controller.remove()
 
-    async def used(self) -> Used:
-        """Raises SampanError."""
-        return await self._controller.used()
+    async def measure_usage(self) -> TaskUsage:
+        return await self._controller.measure_usage()
 
     async def renew(self) -> None:
-        """Beside `run`: a container that isn't there yet, or has ended, is no matter."""
+        """Give the running container its changed secrets and configs; only log failures."""
         try:
             await self._controller.renew()
         except SampanError as error:
@@ -95,9 +93,9 @@ class TaskManager:
         except Exception:
             log.exception(fields("task.renewal_broke", task=self.task.id))
 
-    async def _take(self, step: Step) -> bool:
-        """False: to be tried again after a pause."""
-        await self._move(advance.entered(self.status, step, self._clock.now_ns()))
+    async def _take(self, step: TaskStep) -> bool:
+        """Do one step and report its status; return False if it must be retried after a pause."""
+        await self._move(steps.enter_step(self.status, step, self._clock.now_ns()))
         failure: SampanError | None = None
         try:
             if not await self._carry_out(step):
@@ -108,39 +106,40 @@ class TaskManager:
             log.exception(fields("task.step_broke", task=self.task.id, step=step))
             failure = Internal(f"{type(error).__name__}: {error}")
         seen = await self._observe()
-        status = advance.left(self.status, step, failure, seen, self._clock.now_ns())
+        status = steps.leave_step(self.status, step, failure, seen, self._clock.now_ns())
         await self._move(status)
-        return not advance.must_be_tried_again(step, failure)
+        return not steps.needs_retry(step, failure)
 
-    async def _carry_out(self, step: Step) -> bool:
-        """False when it was cut short."""
+    async def _carry_out(self, step: TaskStep) -> bool:
+        """Call the controller for a step; return False if a stop cut it short."""
         match step:
-            case Step.ACCEPT:
+            case TaskStep.ACCEPT:
                 return True
-            case Step.STOP:
+            case TaskStep.STOP:
                 if self.status.state == TaskState.RUNNING:
                     await self._farewell(self.task)
                 await self._controller.shutdown()
                 return True
-            case Step.PREPARE:
+            case TaskStep.PREPARE:
                 return await self._unless_over(self._controller.prepare)
-            case Step.START:
+            case TaskStep.START:
                 return await self._unless_over(self._controller.start)
-            case Step.WATCH:
+            case TaskStep.WATCH:
                 return await self._unless_over(self._controller.wait)
 
     async def _unless_over(self, action: Callable[[], Awaitable[None]]) -> bool:
         """Run `action`; cancel it and return False if the task is told to stop first."""
         return await run_until_first(action(), self._over.wait()) == 0
 
-    async def _observe(self) -> Observed:
+    async def _observe(self) -> ObservedTask:
         try:
             return await self._controller.observe()
         except SampanError as error:
             log.warning(fields("task.not_observed", task=self.task.id, why=error.message))
-            return Observed()
+            return ObservedTask()
 
     async def _move(self, status: TaskStatus) -> None:
+        """Set the status and, if it changed, save and report it."""
         if status == self.status:
             return
         if status.state != self.status.state:
@@ -156,6 +155,6 @@ class TaskManager:
         self.status = status
         await self._tell(self.task, status)
 
-    def _note_wish(self) -> None:
-        if advance.is_over(self.desired):
+    def _note_desired(self) -> None:
+        if steps.is_over(self.desired):
             self._over.set()

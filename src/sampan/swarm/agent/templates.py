@@ -27,13 +27,13 @@ GOLANG = "golang"
 MARK = "{{"
 
 
-class BadTemplate(InvalidArgument):
+class TemplateNotExpanded(InvalidArgument):
     def __init__(self, where: str, why: str) -> None:
         super().__init__(f"expanding {where} failed: {why}")
 
 
 class Expander:
-    """For one task on its node."""
+    """Expands templates with the facts of one task on its node."""
 
     def __init__(self, task: Task, node: Node) -> None:
         described = node.description
@@ -66,15 +66,15 @@ class Expander:
         )
 
     def expand(self, text: str, where: str, functions: Functions = FUNCTIONS) -> str:
-        """Raises BadTemplate."""
+        """Expand a template; `where` names it in errors. Raises BadTemplate."""
         if MARK not in text:
             return text
         try:
             return Template(text, name="expansion", functions=functions).render(self._facts)
         except TemplateError as error:
-            raise BadTemplate(where, str(error)) from error
+            raise TemplateNotExpanded(where, str(error)) from error
 
-    def payload(
+    def expand_payload(
         self,
         text: str,
         where: str,
@@ -83,17 +83,19 @@ class Expander:
         secret: Callable[[str], str | None],
         config: Callable[[str], str | None],
     ) -> str:
-        """`secret` and `config` give the text behind a target name of the same task."""
+        """Expand a secret or config. `secret` and `config` return the task's files by target
+        name.
+        """
         functions: Functions = {
             **FUNCTIONS,
             "env": (1, 1, lambda name: env.get(show(name), "")),
-            "secret": (1, 1, lambda name: _found(secret(show(name)), "secret", name)),
-            "config": (1, 1, lambda name: _found(config(show(name)), "config", name)),
+            "secret": (1, 1, lambda name: _require(secret(show(name)), "secret", name)),
+            "config": (1, 1, lambda name: _require(config(show(name)), "config", name)),
         }
         return self.expand(text, where, functions)
 
 
-def _found(text: str | None, kind: str, name: object) -> str:
+def _require(text: str | None, kind: str, name: object) -> str:
     if text is None:
         raise FunctionError(f"{kind} target {show(name)} not found")
     return text

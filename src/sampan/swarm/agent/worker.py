@@ -19,23 +19,23 @@ from msgspec.structs import replace
 from sampan.errors import SampanError, SystemFailed
 from sampan.lib.clock import Clock
 from sampan.lib.log import fields
-from sampan.swarm.agent.dependencies import Dependencies, files_of
+from sampan.swarm.agent.dependencies import Dependencies, list_file_ids
 from sampan.swarm.agent.executor import Executor
-from sampan.swarm.agent.farewells import Farewells
-from sampan.swarm.agent.local import TaskRecord, TaskRecords
-from sampan.swarm.agent.metering import Metering
+from sampan.swarm.agent.load_meter import LoadMeter
 from sampan.swarm.agent.reports import Reports
+from sampan.swarm.agent.stop_barrier import StopBarrier
 from sampan.swarm.agent.task_manager import FIRST_PAUSE_NS, LONGEST_PAUSE_NS, TaskManager
+from sampan.swarm.agent.task_records import TaskRecord, TaskRecords
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.messages import Assigned
 from sampan.swarm.model import Task, TaskStatus
-from sampan.swarm.states import TaskState, has_ended, may_become
+from sampan.swarm.states import TaskState, can_become, has_ended
 
 log = logging.getLogger(__name__)
 
 
 class Worker:
-    """Entered once; leaving stops the managers, not what they manage."""
+    """Runs this node's tasks. Closing it ends their task managers, but not their containers."""
 
     def __init__(
         self, *, executor: Executor, records: TaskRecords, reports: Reports, clock: Clock
@@ -44,7 +44,7 @@ class Worker:
         self._records = records
         self._reports = reports
         self._clock = clock
-        self.farewells = Farewells(clock)
+        self.farewells = StopBarrier(clock)
         self._dependencies = Dependencies()
         self._managers: dict[str, TaskManager] = {}
         self._running: dict[str, asyncio.Task[None]] = {}
@@ -54,20 +54,23 @@ class Worker:
 
     @property
     def tasks(self) -> Mapping[str, Task]:
-        """By id, as managers sent them last."""
+        """Return the tasks by id, as managers sent them last."""
         return {identifier: one.task for identifier, one in self._managers.items()}
 
     async def start(self) -> None:
-        """Go on where the daemon before left off."""
+        """Resume the recorded tasks and start measuring loads."""
         for record in await self._records.load():
             self._manage(record.task, record.status)
-        metering = Metering(lambda: list(self._managers.values()), self._reports, self._clock)
+        metering = LoadMeter(lambda: list(self._managers.values()), self._reports, self._clock)
         self._beside.add(asyncio.create_task(metering.run(), name="metering"))
 
     async def close(self) -> None:
         await cancel_all([*self._running.values(), *self._removals.values(), *self._beside])
 
     async def apply(self, assigned: Assigned) -> None:
+        """Carry out an assignment: networks, then secrets and configs, then new and removed
+        tasks.
+        """
         if assigned.networks is not None:
             await self._executor.networks(assigned.networks)
         changed = self._dependencies.apply(assigned)
@@ -84,9 +87,9 @@ class Worker:
             await self._executor.sweep(frozenset(self._managers) | self._removals.keys())
 
     def _renew(self, changed: frozenset[str]) -> None:
-        """Tasks that run get the new content of their secrets and configs."""
+        """Give running tasks the new content of their secrets and configs, in the background."""
         for manager in self._managers.values():
-            if changed & files_of(manager.task):
+            if changed & list_file_ids(manager.task):
                 work = asyncio.create_task(manager.renew(), name=f"files of {manager.task.name}")
                 self._beside.add(work)
                 work.add_done_callback(self._beside.discard)
@@ -106,11 +109,11 @@ class Worker:
         manager.assign(task)
         if changed:
             await self._save(task, manager.status)
-        if task.status != manager.status and may_become(task.status.state, manager.status.state):
+        if task.status != manager.status and can_become(task.status.state, manager.status.state):
             self._reports.add(task.id, manager.status)  # a report was lost on its way
 
     async def _keep(self, task: Task, status: TaskStatus) -> bool:
-        """A task that couldn't be remembered isn't begun: another node may take its place."""
+        """Record a new task; if that fails, report it as rejected and return False."""
         try:
             await self._records.save(TaskRecord(task=task, status=status))
         except OSError as error:
@@ -127,7 +130,7 @@ class Worker:
         return True
 
     async def _save(self, task: Task, status: TaskStatus) -> None:
-        """On a full disk an old record stays: after a restart that is looked at anew."""
+        """Update a task's record; on a full disk keep the old record and log a warning."""
         try:
             await self._records.save(TaskRecord(task=task, status=status))
         except OSError as error:
@@ -136,12 +139,17 @@ class Worker:
     def _manage(self, task: Task, status: TaskStatus) -> None:
         controller = self._executor.controller(task, self._dependencies)
         manager = TaskManager(
-            task, status, controller, self._tell, self._clock, farewell=self.farewells.bid
+            task,
+            status,
+            controller,
+            self._record_status,
+            self._clock,
+            farewell=self.farewells.wait_for_withdrawal,
         )
         self._managers[task.id] = manager
         self._running[task.id] = asyncio.create_task(manager.run(), name=f"task {task.name}")
 
-    async def _tell(self, task: Task, status: TaskStatus) -> None:
+    async def _record_status(self, task: Task, status: TaskStatus) -> None:
         if status.state >= TaskState.RUNNING:  # earlier steps are done again after a restart
             await self._save(task, status)
         self._reports.add(task.id, status)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network, ip_interface, ip_network
 
 from sampan.errors import Unavailable
-from sampan.swarm.model import Attachment, Network, Node, Object, Service, Task
+from sampan.swarm.model import Network, Node, Object, Service, Task, TaskAttachment
 from sampan.swarm.states import has_ended
 from sampan.swarm.store.tables import Tables
 
@@ -39,12 +39,12 @@ class _Pool:
             return
         first, last = int(self.subnet[0]), int(self.subnet[-1])
         self._first, self._size = first + 1, max(0, last - first - 1)
-        for text in (*network.gateways, *_auxiliary(network)):
+        for text in (*network.gateways, *_list_auxiliary(network)):
             if text and ip_interface(text).version == version:
                 self.take(text, network.id)
 
     def take(self, text: str, owner: str) -> bool:
-        """Whether it is the owner's now. The text may have a prefix length."""
+        """Reserve an address (maybe with a prefix length); return False if another owner has it."""
         number = int(ip_interface(text))
         if number in self._owners:
             return self._owners[number] == owner
@@ -53,6 +53,7 @@ class _Pool:
         return True
 
     def give(self, owner: str) -> str | None:
+        """Reserve the next free address and return it with its prefix length; None if full."""
         if self.subnet is None or len(self._owners) >= self._size:
             return None
         for step in range(self._size):
@@ -70,14 +71,14 @@ class _Pool:
             del self._owners[number]
 
 
-def _auxiliary(network: Network) -> Iterable[str]:
+def _list_auxiliary(network: Network) -> Iterable[str]:
     for config in (network.ipam.Config or ()) if network.ipam else ():
         yield from (config.AuxiliaryAddresses or {}).values()
 
 
-def places_of(item: Object) -> Iterator[tuple[str, str]]:
-    """List the addresses that a stored object holds, with the ids of their networks."""
-    places: tuple[Attachment, ...] = ()
+def list_addresses(item: Object) -> Iterator[tuple[str, str]]:
+    """Yield the network id and address of each address that a stored object holds."""
+    places: tuple[TaskAttachment, ...] = ()
     if isinstance(item, Node):
         places = item.attachments
     elif isinstance(item, Task) and not has_ended(item.status.state):
@@ -90,12 +91,12 @@ def places_of(item: Object) -> Iterator[tuple[str, str]]:
             yield place.network_id, address
 
 
-def _version(address: str) -> int:
+def _get_ip_version(address: str) -> int:
     return 6 if ":" in address else 4
 
 
-class Addresses:
-    """Of all networks."""
+class AddressPools:
+    """The addresses in use in all networks."""
 
     def __init__(self) -> None:
         self._pools: dict[tuple[str, int], _Pool] = {}  # by network and version of IP
@@ -111,15 +112,15 @@ class Addresses:
             self._pools.pop((network_id, version), None)
 
     def hold(self, owner: str, network_id: str, address: str) -> bool:
-        """What a stored object has. False: it is another's."""
-        pool = self._pools.get((network_id, _version(address)))
+        """Record an address that an object already has; return False if another owner has it."""
+        pool = self._pools.get((network_id, _get_ip_version(address)))
         if pool is None or not pool.take(address, owner):
             return False
         self._held.setdefault(owner, {})[network_id, address] = None
         return True
 
     def give(self, owner: str, network: Network, version: int = 4) -> str:
-        """A new address with its prefix length. Raises AddressesExhausted."""
+        """Reserve a new address and return it with its prefix length. Raises AddressesExhausted."""
         pool = self._pools.get((network.id, version))
         address = pool.give(owner) if pool else None
         if address is None:
@@ -128,13 +129,13 @@ class Addresses:
         return address
 
     def release(self, owner: str, *, but: Iterable[tuple[str, str]] = ()) -> list[str]:
-        """All that the owner holds, except some; the networks that have room now."""
+        """Free the owner's addresses except `but`; return the network id of each freed one."""
         kept = set(but)
         held = self._held.get(owner, {})
         freed = [place for place in held if place not in kept]
         for network_id, address in freed:
             del held[network_id, address]
-            pool = self._pools.get((network_id, _version(address)))
+            pool = self._pools.get((network_id, _get_ip_version(address)))
             if pool is not None:
                 pool.release(address, owner)
         if not held:
@@ -143,9 +144,9 @@ class Addresses:
 
 
 def warn_of_crowded(tables: Tables) -> Iterator[str]:
-    """A sentence for each network that has most of its addresses in use."""
+    """Yield a warning for each network that has 80 % of its addresses in use."""
     holders = (*tables.all(Service), *tables.all(Node), *tables.all(Task))
-    held = Counter(network_id for one in holders for network_id, _ in places_of(one))
+    held = Counter(network_id for one in holders for network_id, _ in list_addresses(one))
     for network in tables.all(Network):
         for subnet in map(ip_network, network.subnets):
             if not isinstance(subnet, IPv4Network):  # the others have 2**64

@@ -20,27 +20,27 @@ from sampan.errors import SampanError
 from sampan.lib import log
 from sampan.lib.clock import NANOS, Clock
 from sampan.swarm.allocator import subnets
-from sampan.swarm.allocator.addresses import Addresses, AddressesExhausted, places_of
+from sampan.swarm.allocator.addresses import AddressesExhausted, AddressPools, list_addresses
 from sampan.swarm.allocator.endpoints import (
-    Waits,
-    allocated_endpoint,
+    NetworkNotAllocated,
+    allocate_attachments,
+    allocate_endpoint,
     is_current,
-    task_networks,
 )
 from sampan.swarm.allocator.ports import Ports
 from sampan.swarm.model import (
-    Attachment,
     Network,
     Node,
     Object,
     Service,
     Task,
+    TaskAttachment,
 )
 from sampan.swarm.orchestrator.tasks import is_wanted
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.scheduler.nodeset import holds_place
 from sampan.swarm.states import TaskState
-from sampan.swarm.store.interface import Action, Event, Store, Update
+from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
 
 PENDING = "pending task scheduling"
 TRY_AGAIN_NS = 5 * NANOS
@@ -54,7 +54,7 @@ logger = logging.getLogger(__name__)
 class Allocator(Reconciler[Key]):
     def __init__(self, store: Store, clock: Clock) -> None:
         super().__init__(store, clock)
-        self._addresses = Addresses()
+        self._addresses = AddressPools()
         self._ports = Ports()
         self._networks = _Networks()
         self._planned: dict[str, int] = {}  # owner -> the version that its plan was made from
@@ -66,7 +66,7 @@ class Allocator(Reconciler[Key]):
         return RANKS[key[0]]
 
     def seed(self) -> Iterable[Key]:
-        self._addresses, self._ports, self._networks = Addresses(), Ports(), _Networks()
+        self._addresses, self._ports, self._networks = AddressPools(), Ports(), _Networks()
         self._planned, self._crowded = {}, {}
         for network in self.tables.all(Network):
             self._put_network(network)
@@ -78,20 +78,20 @@ class Allocator(Reconciler[Key]):
         found += [*self.tables.all(Node), *filter(_is_new, self.tables.all(Task))]
         return [(item.KIND, item.id) for item in found]
 
-    def keys(self, event: Event) -> Iterable[Key]:
+    def keys(self, event: StoreEvent) -> Iterable[Key]:
         item = event.item
-        if event.action == Action.REMOVED:
+        if event.action == StoreAction.REMOVED:
             return list(self._note_removal(item))
         if isinstance(item, Network):
             if item.version > self._planned.get(item.id, -1):
                 self._put_network(item)
-            return [(item.KIND, item.id), *self._all_that_wait()]
-        if item.id in self._planned or event.old is None or _holds_other(event.old, item):
+            return [(item.KIND, item.id), *self._list_all_keys()]
+        if item.id in self._planned or event.old is None or _has_other_addresses(event.old, item):
             self._follow(item)
         if isinstance(item, Task):
-            return list(self._keys_of_task(item, event.old))
+            return list(self._list_task_keys(item, event.old))
         if isinstance(item, Service):
-            return [(item.KIND, item.id), *self._new_tasks(item.id)]
+            return [(item.KIND, item.id), *self._list_new_tasks(item.id)]
         return [(item.KIND, item.id)] if isinstance(item, Node) else ()
 
     def plan(self, key: Key) -> Iterable[Group]:
@@ -128,13 +128,13 @@ class Allocator(Reconciler[Key]):
     # --- what is held --------------------------------------------------------------------
 
     def _follow(self, item: Object) -> None:
-        """What the stored object has is what it holds; unless that is from before its plan."""
+        """Make the pools agree with a stored object, unless it is older than its last plan."""
         if item.version <= self._planned.get(item.id, -1):
             return
         self._planned.pop(item.id, None)
         if isinstance(item, Service):
             self._ports.hold(item)
-        places = set(places_of(item))
+        places = set(list_addresses(item))
         self._make_room(self._addresses.release(item.id, but=places))
         for network_id, address in places:
             if not self._addresses.hold(item.id, network_id, address):
@@ -160,7 +160,7 @@ class Allocator(Reconciler[Key]):
         return ()
 
     def _make_room(self, network_ids: Iterable[str]) -> None:
-        """As many as left may try again."""
+        """Plan one waiting object again for each address that was freed in these networks."""
         for network_id in network_ids:
             waiting = self._crowded.get(network_id)
             if waiting:
@@ -168,7 +168,7 @@ class Allocator(Reconciler[Key]):
                 del waiting[key]
                 self.ask(key)
 
-    def _keys_of_task(self, task: Task, old: Object | None) -> Iterator[Key]:
+    def _list_task_keys(self, task: Task, old: Object | None) -> Iterator[Key]:
         if _is_new(task):
             yield Task.KIND, task.id
         elif task.networks and task.node_id:
@@ -176,14 +176,14 @@ class Allocator(Reconciler[Key]):
             if before != holds_place(task):
                 yield Node.KIND, task.node_id
 
-    def _new_tasks(self, service_id: str) -> Iterator[Key]:
+    def _list_new_tasks(self, service_id: str) -> Iterator[Key]:
         found = self.tables.find(Service, service_id)
         if found is None or not is_current(found, self._networks):
             return iter(())
         return ((Task.KIND, t.id) for t in self.tables.tasks_of(service_id) if _is_new(t))
 
-    def _all_that_wait(self) -> Iterator[Key]:
-        """A network became usable: rare, so everybody is asked."""
+    def _list_all_keys(self) -> Iterator[Key]:
+        """Yield all services, nodes and new tasks, for the rare case that a network changed."""
         for service in self.tables.all(Service):
             yield Service.KIND, service.id
         for node in self.tables.all(Node):
@@ -199,7 +199,9 @@ class Allocator(Reconciler[Key]):
         if network is None or not subnets.needs_allocation(network):
             return []
         cluster = self.tables.cluster
-        found = subnets.allocated(network, self._networks.all(), cluster, self.tables.all(Node))
+        found = subnets.allocate_network(
+            network, self._networks.all(), cluster, self.tables.all(Node)
+        )
         self._put_network(found)
         self._planned[network.id] = network.version
         return [[Update(found)]]
@@ -212,8 +214,8 @@ class Allocator(Reconciler[Key]):
         if ports is None:
             return []  # another has one of them; tried again when a service goes
         try:
-            endpoint = allocated_endpoint(service, ports, self._networks, self._addresses)
-        except Waits:
+            endpoint = allocate_endpoint(service, ports, self._networks, self._addresses)
+        except NetworkNotAllocated:
             return []
         self._planned[service.id] = service.version
         self._refusals.pop(service.id, None)
@@ -223,19 +225,19 @@ class Allocator(Reconciler[Key]):
         node = self.tables.find(Node, node_id)
         if node is None:
             return []
-        wanted = {network.id: network for network in self._networks_on(node)}
+        wanted = {network.id: network for network in self._list_networks_on(node)}
         kept = [each for each in node.attachments if each.network_id in wanted]
         has = {each.network_id for each in kept}
         for network_id, network in wanted.items():
             if network_id not in has:
                 address = self._addresses.give(node_id, network)
-                kept.append(Attachment(network_id=network_id, addresses=(address,)))
+                kept.append(TaskAttachment(network_id=network_id, addresses=(address,)))
         if tuple(kept) == node.attachments:
             return []
         self._planned[node.id] = node.version
         return [[Update(msgspec.structs.replace(node, attachments=tuple(kept)))]]
 
-    def _networks_on(self, node: Node) -> Iterator[Network]:
+    def _list_networks_on(self, node: Node) -> Iterator[Network]:
         ids = {
             place.network_id
             for task in self.tables.tasks_on(node.id)
@@ -255,8 +257,8 @@ class Allocator(Reconciler[Key]):
             refusal = self._refusals.get(task.service_id)
             return _explain(task, refusal) if refusal else []
         try:
-            networks = task_networks(task, service, self._networks, self._addresses)
-        except Waits:
+            networks = allocate_attachments(task, service, self._networks, self._addresses)
+        except NetworkNotAllocated:
             return []
         status = msgspec.structs.replace(
             task.status,
@@ -271,7 +273,7 @@ class Allocator(Reconciler[Key]):
         return [[Update(ready)]]
 
     def _refuse(self, key: Key, error: SampanError) -> list[Group]:
-        """Give back what was taken half way; tasks say why they wait."""
+        """Free what a failed plan took, log the error once, and put it into the waiting tasks."""
         kinds: dict[str, type[Object]] = {k.KIND: k for k in (Network, Service, Node, Task)}
         item = self.tables.find(kinds[key[0]], key[1])
         if item is None:
@@ -289,6 +291,7 @@ class Allocator(Reconciler[Key]):
 
 
 def _explain(task: Task, error: SampanError) -> list[Group]:
+    """Return the change that puts the error into the task's status, unless it is there."""
     if task.status.err == error.message:
         return []
     status = msgspec.structs.replace(task.status, err=error.message)
@@ -296,7 +299,7 @@ def _explain(task: Task, error: SampanError) -> list[Group]:
 
 
 class _Networks:
-    """All networks, with what has been decided of them and isn't stored yet."""
+    """All networks, including allocations that aren't stored yet."""
 
     def __init__(self) -> None:
         self._by_id: dict[str, Network] = {}
@@ -323,10 +326,10 @@ class _Networks:
         return self._by_id.get(self._ingress)
 
 
-def _holds_other(old: Object, new: Object) -> bool:
+def _has_other_addresses(old: Object, new: Object) -> bool:
     if isinstance(old, Service) and isinstance(new, Service):
         return old.endpoint != new.endpoint
-    return list(places_of(old)) != list(places_of(new))
+    return list(list_addresses(old)) != list(list_addresses(new))
 
 
 def _is_new(task: Task) -> bool:

@@ -11,7 +11,7 @@ import msgspec
 
 from sampan.errors import Unavailable
 from sampan.swarm.model import Service
-from sampan.swarm.orchestrator.policies import is_ingress, ports_of, protocol_of
+from sampan.swarm.orchestrator.policies import get_protocol, is_ingress, list_ports
 from sampan.wire.services import PortConfig
 
 FIRST_DYNAMIC = 30000
@@ -20,17 +20,17 @@ LAST_DYNAMIC = 32767
 Published = tuple[str, int]  # protocol and number
 
 
-class PortsExhausted(Unavailable):
+class DynamicPortsExhausted(Unavailable):
     def __init__(self) -> None:
         super().__init__("dynamic port space is exhausted")
 
 
-def _published(port: PortConfig) -> Published:
-    return protocol_of(port), port.PublishedPort
+def _get_key(port: PortConfig) -> Published:
+    return get_protocol(port), port.PublishedPort
 
 
 class Ports:
-    """Which service has which port of the mesh."""
+    """The owners of the routing mesh's ports."""
 
     def __init__(self) -> None:
         self._owners: dict[Published, str] = {}
@@ -38,11 +38,11 @@ class Ports:
         self._next = FIRST_DYNAMIC
 
     def hold(self, service: Service) -> None:
-        """What the stored service has is its own: nothing more, nothing less."""
+        """Record exactly the ports of the stored service as its own."""
         self.release(service.id)
         for port in service.endpoint.ports if service.endpoint else ():
             if is_ingress(port) and port.PublishedPort:
-                self._take(service.id, _published(port))
+                self._take(service.id, _get_key(port))
 
     def release(self, service_id: str) -> None:
         for key in self._of.pop(service_id, ()):
@@ -50,15 +50,21 @@ class Ports:
                 del self._owners[key]
 
     def allocate(self, service: Service) -> tuple[PortConfig, ...] | None:
-        """The ports as asked, numbers filled in; None while one of them is another's."""
+        """Reserve the service's ports and return them with numbers; None if another service has
+        one.
+        """
         old = service.endpoint.ports if service.endpoint else ()
         given: list[PortConfig] = []
-        for port in ports_of(service.spec):
+        for port in list_ports(service.spec):
             if not is_ingress(port):
                 given.append(port)
                 continue
-            number = port.PublishedPort or _had(port, old, given) or self._free(protocol_of(port))
-            key = (protocol_of(port), number)
+            number = (
+                port.PublishedPort
+                or _find_earlier(port, old, given)
+                or self._find_free(get_protocol(port))
+            )
+            key = (get_protocol(port), number)
             if self._owners.get(key, service.id) != service.id:
                 return None
             self._take(service.id, key)
@@ -69,22 +75,22 @@ class Ports:
         self._owners[key] = service_id
         self._of.setdefault(service_id, set()).add(key)
 
-    def _free(self, protocol: str) -> int:
-        """The next one round the pool: a number just given back rests."""
+    def _find_free(self, protocol: str) -> int:
+        """Return the next free number in turn, so that a freed one isn't reused at once."""
         size = LAST_DYNAMIC - FIRST_DYNAMIC + 1
         for step in range(size):
             number = FIRST_DYNAMIC + (self._next - FIRST_DYNAMIC + step) % size
             if (protocol, number) not in self._owners:
                 self._next = number + 1
                 return number
-        raise PortsExhausted
+        raise DynamicPortsExhausted
 
 
-def _had(port: PortConfig, old: Sequence[PortConfig], given: Sequence[PortConfig]) -> int:
-    """The number that it was given before for the same target."""
-    now = {_published(each) for each in given}
+def _find_earlier(port: PortConfig, old: Sequence[PortConfig], given: Sequence[PortConfig]) -> int:
+    """Return the number that the same target port had before, or 0."""
+    now = {_get_key(each) for each in given}
     for each in old:
-        same = (each.TargetPort, protocol_of(each)) == (port.TargetPort, protocol_of(port))
-        if same and is_ingress(each) and _published(each) not in now:
+        same = (each.TargetPort, get_protocol(each)) == (port.TargetPort, get_protocol(port))
+        if same and is_ingress(each) and _get_key(each) not in now:
             return each.PublishedPort
     return 0

@@ -20,8 +20,8 @@ from ipaddress import IPv4Network, IPv6Network, ip_network
 import msgspec
 
 from sampan.errors import InvalidArgument, Unavailable
-from sampan.swarm.membership.addresses import split
-from sampan.swarm.model import DEFAULT_POOLS, DEFAULT_SIZE, Cluster, Network, Node, new_id
+from sampan.swarm.membership.addresses import split_address
+from sampan.swarm.model import DEFAULT_POOLS, DEFAULT_SIZE, Cluster, Network, Node, generate_id
 from sampan.wire.networks import IPAMConfig, IPAMView
 
 FIRST_VNI = 4096
@@ -47,10 +47,10 @@ class SubnetOverlaps(InvalidArgument):
         )
 
 
-def ingress_network() -> Network:
-    """The network of the routing mesh, as it is created with the cluster."""
+def make_ingress_network() -> Network:
+    """Return the routing mesh's network for a new cluster."""
     return Network(
-        id=new_id(),
+        id=generate_id(),
         name=INGRESS_NAME,
         driver=OVERLAY,
         ingress=True,
@@ -64,48 +64,50 @@ def is_allocated(network: Network) -> bool:
 
 
 def needs_allocation(network: Network) -> bool:
-    """Networks of other drivers have their addresses from the nodes."""
+    """Return whether this is an overlay network that has no subnet or VXLAN id yet."""
     return network.driver in {"", OVERLAY} and not is_allocated(network)
 
 
-def allocated(
+def allocate_network(
     network: Network,
     others: Iterable[Network],
     cluster: Cluster | None,
     nodes: Iterable[Node] = (),
 ) -> Network:
-    """The network with its subnets, gateways and id. Raises when there is none left."""
+    """Return the network with subnets, gateways and VXLAN id. Raises PoolsExhausted,
+    SubnetOverlaps.
+    """
     others = [other for other in others if other.id != network.id]
     taken = [ip_network(text) for other in others for text in other.subnets]
     asked = [each for each in (network.ipam.Config or () if network.ipam else ()) if each.Subnet]
-    pairs = [_as_asked(each, taken) for each in asked]
+    pairs = [_check_requested(each, taken) for each in asked]
     versions = {ip_network(subnet).version for subnet, _ in pairs}
     if 4 not in versions:
-        subnet = _free_subnet(cluster, [*taken, *_list_hosts(nodes)])
+        subnet = _find_free_subnet(cluster, [*taken, *_list_hosts(nodes)])
         pairs.insert(0, (str(subnet), f"{subnet[1]}"))
     if network.ipv6 and not network.ingress and 6 not in versions:
-        local = _local_subnet(network.id)
+        local = _derive_local_subnet(network.id)
         pairs.append((str(local), f"{local[1]}"))
     return msgspec.structs.replace(
         network,
-        vni=network.vni or free_vni(network.id, (other.vni for other in others)),
+        vni=network.vni or choose_vni(network.id, (other.vni for other in others)),
         subnets=tuple(subnet for subnet, _ in pairs),
         gateways=tuple(gateway for _, gateway in pairs),
     )
 
 
 def has_ipv6(network: Network) -> bool:
-    """Whether its tasks have such addresses. Ingress has none: clients come to nodes, which carry
-    them in."""
+    """Return whether tasks get IPv6 addresses in the network; in ingress they never do."""
     return network.ipv6 and not network.ingress and any(":" in each for each in network.subnets)
 
 
-def _local_subnet(network_id: str) -> IPv6Network:
+def _derive_local_subnet(network_id: str) -> IPv6Network:
     drawn = hashlib.sha256(network_id.encode()).digest()[:7]
     return IPv6Network((b"\xfd" + drawn + bytes(8), 64))
 
 
-def free_vni(network_id: str, taken: Iterable[int]) -> int:
+def choose_vni(network_id: str, taken: Iterable[int]) -> int:
+    """Return an unused VXLAN id that is derived from the network's id."""
     used = set(taken)
     count = LAST_VNI + 1 - FIRST_VNI
     first = zlib.crc32(network_id.encode())
@@ -114,29 +116,29 @@ def free_vni(network_id: str, taken: Iterable[int]) -> int:
 
 
 def _list_hosts(nodes: Iterable[Node]) -> Iterator[Subnet]:
-    """The nodes' own addresses."""
+    """Yield the nodes' own addresses as subnets of one address."""
     for node in nodes:
         for text in (node.status.addr, node.manager.addr if node.manager else ""):
             with suppress(ValueError):  # a name, or not known yet
-                yield ip_network(split(text)[0])
+                yield ip_network(split_address(text)[0])
 
 
-def _as_asked(asked: IPAMConfig, taken: Sequence[Subnet]) -> tuple[str, str]:
+def _check_requested(asked: IPAMConfig, taken: Sequence[Subnet]) -> tuple[str, str]:
     subnet = ip_network(asked.Subnet, strict=False)
-    if any(_overlap(subnet, other) for other in taken):
+    if any(_is_overlapping(subnet, other) for other in taken):
         raise SubnetOverlaps(subnet)
     return str(subnet), asked.Gateway or str(subnet.network_address + 1)
 
 
-def _free_subnet(cluster: Cluster | None, taken: Sequence[Subnet]) -> Subnet:
+def _find_free_subnet(cluster: Cluster | None, taken: Sequence[Subnet]) -> Subnet:
     used = sorted((each for each in taken if each.version == 4), key=lambda each: int(each[0]))
-    for candidate in _pieces(cluster):
-        if not any(_overlap(candidate, other) for other in used):
+    for candidate in _list_candidates(cluster):
+        if not any(_is_overlapping(candidate, other) for other in used):
             return candidate
     raise PoolsExhausted
 
 
-def _pieces(cluster: Cluster | None) -> Iterator[Subnet]:
+def _list_candidates(cluster: Cluster | None) -> Iterator[Subnet]:
     pools = cluster.address_pools if cluster else DEFAULT_POOLS
     size = cluster.network_size if cluster else DEFAULT_SIZE
     for text in pools:
@@ -144,7 +146,7 @@ def _pieces(cluster: Cluster | None) -> Iterator[Subnet]:
         yield from pool.subnets(new_prefix=max(size, pool.prefixlen))
 
 
-def _overlap(one: Subnet, other: Subnet) -> bool:
+def _is_overlapping(one: Subnet, other: Subnet) -> bool:
     if isinstance(one, IPv4Network) and isinstance(other, IPv4Network):
         return one.overlaps(other)
     if isinstance(one, IPv6Network) and isinstance(other, IPv6Network):

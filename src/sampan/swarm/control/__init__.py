@@ -1,1 +1,1 @@
-"""What clients may ask of a swarm: one module for each noun, over the store."""
+"""The API of a manager: one module for each kind of object in the store."""

@@ -8,7 +8,7 @@ from sampan.errors import Internal
 from sampan.lib.dataclass import dataclass
 from sampan.swarm import tokens
 from sampan.swarm.control import views
-from sampan.swarm.control.cluster_spec import merged
+from sampan.swarm.control.cluster_spec import merge_specs
 from sampan.swarm.control.lookup import check_version
 from sampan.swarm.control.refusals import OutOfSequence
 from sampan.swarm.model import Cluster
@@ -32,15 +32,17 @@ class Rotations:
 
 
 class ClusterSettings(Protocol):
-    """Who carries changes of the swarm's settings out: tokens, keys, the rotation of the CA."""
+    """Applies changes of the swarm's settings: tokens, keys, the rotation of the CA."""
 
     async def update(self, spec: SwarmSpec, version: int, rotations: Rotations) -> None:
-        """Raises OutOfDate, InvalidArgument."""
+        """Store a complete spec and replace the chosen secrets. Raises OutOfDate,
+        InvalidArgument.
+        """
         ...
 
 
 class Clusters:
-    """Of the one swarm that this manager is in."""
+    """The API's operations on the swarm itself."""
 
     def __init__(self, store: Store, settings: ClusterSettings) -> None:
         self._store = store
@@ -52,13 +54,13 @@ class Clusters:
         return found
 
     def info(self) -> ClusterInfo:
-        return views.cluster_view(self._get())
+        return views.view_cluster(self._get())
 
     def inspect(self) -> SwarmView:
         cluster = self._get()
-        digest = tokens.ca_digest(cluster.ca_certificate.encode())
+        digest = tokens.compute_ca_digest(cluster.ca_certificate.encode())
         return SwarmView(
-            **asdict(views.cluster_view(cluster)),
+            **asdict(views.view_cluster(cluster)),
             JoinTokens=JoinTokens(
                 Worker=str(tokens.JoinToken(digest, cluster.worker_token_secret)),
                 Manager=str(tokens.JoinToken(digest, cluster.manager_token_secret)),
@@ -77,9 +79,11 @@ class Clusters:
         rotate_manager_token: bool = False,
         rotate_unlock_key: bool = False,
     ) -> None:
-        """Raises Refused, OutOfSequence."""
+        """Lay a client's spec over the stored one and replace the chosen secrets. Raises Refused,
+        OutOfSequence.
+        """
         cluster = self._get()
-        wanted = merged(spec, cluster.spec)
+        wanted = merge_specs(spec, cluster.spec)
         check_version(cluster, version)
         try:
             rotations = Rotations(rotate_worker_token, rotate_manager_token, rotate_unlock_key)

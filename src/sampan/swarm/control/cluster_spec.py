@@ -17,17 +17,17 @@ from sampan.wire.swarm import (
 )
 
 
-def merged(given: SwarmSpec, held: SwarmSpec) -> SwarmSpec:
-    """`given` laid over `held`."""
+def merge_specs(given: SwarmSpec, held: SwarmSpec) -> SwarmSpec:
+    """Return `held` with every member that `given` sets replaced."""
     return SwarmSpec(
         Name=given.Name or held.Name,
         Labels=given.Labels or held.Labels or {},
-        Orchestration=_orchestration(given.Orchestration, held.Orchestration),
-        Raft=_raft(given.Raft, held.Raft),
+        Orchestration=_merge_orchestration(given.Orchestration, held.Orchestration),
+        Raft=_merge_raft(given.Raft, held.Raft),
         Dispatcher=DispatcherConfig(
             HeartbeatPeriod=given.Dispatcher.HeartbeatPeriod or held.Dispatcher.HeartbeatPeriod
         ),
-        CAConfig=_certificates(given.CAConfig, held.CAConfig),
+        CAConfig=_merge_certificates(given.CAConfig, held.CAConfig),
         TaskDefaults=TaskDefaultConfig(
             LogDriver=given.TaskDefaults.LogDriver or held.TaskDefaults.LogDriver
         ),
@@ -35,12 +35,14 @@ def merged(given: SwarmSpec, held: SwarmSpec) -> SwarmSpec:
     )
 
 
-def _orchestration(given: OrchestrationConfig, held: OrchestrationConfig) -> OrchestrationConfig:
+def _merge_orchestration(
+    given: OrchestrationConfig, held: OrchestrationConfig
+) -> OrchestrationConfig:
     limit = given.TaskHistoryRetentionLimit
     return held if limit is None else OrchestrationConfig(TaskHistoryRetentionLimit=limit)
 
 
-def _raft(given: RaftConfig, held: RaftConfig) -> RaftConfig:
+def _merge_raft(given: RaftConfig, held: RaftConfig) -> RaftConfig:
     keep = given.KeepOldSnapshots
     return RaftConfig(
         SnapshotInterval=given.SnapshotInterval or held.SnapshotInterval,
@@ -53,7 +55,7 @@ def _raft(given: RaftConfig, held: RaftConfig) -> RaftConfig:
     )
 
 
-def _certificates(given: CertificateConfig, held: CertificateConfig) -> CertificateConfig:
+def _merge_certificates(given: CertificateConfig, held: CertificateConfig) -> CertificateConfig:
     return replace(
         held,
         NodeCertExpiry=given.NodeCertExpiry or held.NodeCertExpiry,

@@ -18,7 +18,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
 from sampan.runtime.signals import parse_signal
-from sampan.swarm.control.lookup import moment, write
+from sampan.swarm.control.lookup import format_moment, write
 from sampan.swarm.control.refusals import FailedPrecondition, OutOfSequence, Refused
 from sampan.swarm.model import Config, Edition, Secret, Service
 from sampan.swarm.store.interface import Change, ObjectMissing, OutOfDate, Store, Update
@@ -37,27 +37,28 @@ Item = TypeVar("Item", Secret, Config)
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """Beside the spec. `content`: new, previous, or "" for who doesn't know of such things.
-    `reaction`: a signal, `restart` or `nothing`; "" leaves it to the label."""
+    """The options of an update. `content` is new, previous, or "" from Docker's clients; `reaction`
+    is a signal, `restart`, `nothing`, or "" to leave it to the label.
+    """
 
     content: str = ""
     reaction: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Reaction:
-    """What tasks get besides the new content: nothing, a signal, or successors."""
+class ContentReaction:
+    """The effect of new content on tasks: none, a signal, or their replacement."""
 
     signal: str = ""
     restart: bool = False
 
 
-def reaction_of(text: str) -> Reaction:
-    """Raises Refused."""
+def parse_reaction(text: str) -> ContentReaction:
+    """Parse a signal's name, `restart` or `nothing`. Raises Refused."""
     if text == RESTART:
-        return Reaction(restart=True)
+        return ContentReaction(restart=True)
     if text in {"", NOTHING}:
-        return Reaction()
+        return ContentReaction()
     try:
         parse_signal(text)
     except InvalidArgument as error:
@@ -65,11 +66,11 @@ def reaction_of(text: str) -> Reaction:
             f"invalid reaction to an update: {text!r} is neither a signal nor {RESTART} nor "
             f"{NOTHING}"
         ) from error
-    return Reaction(signal=text)
+    return ContentReaction(signal=text)
 
 
-def check(item: Secret | Config, spec: SecretSpec | ConfigSpec, asked: Asked) -> None:
-    """Whether the client may change so much. Raises Refused, InvalidArgument."""
+def check_update(item: Secret | Config, spec: SecretSpec | ConfigSpec, asked: Asked) -> None:
+    """Raise Refused or InvalidArgument unless the update changes only what it may."""
     if asked.content not in {"", NEW, PREVIOUS}:
         raise InvalidArgument(f"content is {NEW} or {PREVIOUS}, not {asked.content!r}")
     if asked.content == PREVIOUS:
@@ -79,16 +80,18 @@ def check(item: Secret | Config, spec: SecretSpec | ConfigSpec, asked: Asked) ->
     may_change = asked.content == NEW or ON_UPDATE in labels
     if spec.Name != item.spec.Name or (differs and not may_change):
         raise Refused("only updates to Labels are allowed")
-    reaction_of(labels.get(ON_UPDATE, ""))
+    parse_reaction(labels.get(ON_UPDATE, ""))
 
 
 async def update(
     store: Store, item: Item, spec: SecretSpec | ConfigSpec, asked: Asked, limit: int
 ) -> None:
-    """What `check` has let through. Raises Refused and others."""
+    """Store new labels, new content or the previous content, after `check_update`. `limit` is the
+    first size in bytes that is too large. Raises Refused and others.
+    """
     if asked.content == PREVIOUS:
-        reaction = _reaction(item, asked)
-        await _commit(store, rolled_back(item, gotime.now_ns(), reaction), reaction)
+        reaction = _choose_reaction(item, asked)
+        await _commit(store, roll_back(item, gotime.now_ns(), reaction), reaction)
         return
     data = spec.Data if spec.Data and spec.Data != item.spec.Data else ""
     item = replace(item, spec=replace(item.spec, Labels=spec.Labels or {}))
@@ -96,19 +99,18 @@ async def update(
         await write(store, Update(item))
         return
     check_content(data, item.KIND, limit)
-    reaction = _reaction(item, asked)
-    await _commit(store, with_content(item, data, gotime.now_ns(), reaction), reaction)
+    reaction = _choose_reaction(item, asked)
+    await _commit(store, replace_content(item, data, gotime.now_ns(), reaction), reaction)
 
 
-def _reaction(item: Secret | Config, asked: Asked) -> Reaction:
-    return reaction_of(asked.reaction or (item.spec.Labels or {}).get(ON_UPDATE, ""))
+def _choose_reaction(item: Secret | Config, asked: Asked) -> ContentReaction:
+    return parse_reaction(asked.reaction or (item.spec.Labels or {}).get(ON_UPDATE, ""))
 
 
-async def _commit(store: Store, item: Secret | Config, reaction: Reaction) -> None:
-    """With the services that use it, so that none is forgotten. Others write services too: that
-    takes nothing from the client, unless it is the secret that has changed."""
+async def _commit(store: Store, item: Secret | Config, reaction: ContentReaction) -> None:
+    """Write the item together with the restarts of its services; retry if only they changed."""
     while True:
-        services = restarts(store.tables, item) if reaction.restart else []
+        services = plan_restarts(store.tables, item) if reaction.restart else []
         if len(services) >= store.max_changes:
             raise FailedPrecondition(f"{item.KIND} {item.spec.Name} has too many services")
         try:
@@ -122,8 +124,8 @@ async def _commit(store: Store, item: Secret | Config, reaction: Reaction) -> No
             return
 
 
-def with_content(item: Item, data: str, now_ns: int, reaction: Reaction) -> Item:
-    """The item with another content; the present one becomes an earlier edition."""
+def replace_content(item: Item, data: str, now_ns: int, reaction: ContentReaction) -> Item:
+    """Return the item with new content; the present content becomes an earlier edition."""
     before = Edition(
         number=item.edition, data=item.spec.Data, since_ns=item.since_ns or item.created_ns
     )
@@ -132,23 +134,22 @@ def with_content(item: Item, data: str, now_ns: int, reaction: Reaction) -> Item
         spec=replace(item.spec, Data=data),
         edition=item.edition + 1,
         since_ns=now_ns,
-        earlier=tuple(_worth_keeping((before, *item.earlier), len(data))),
+        earlier=tuple(_limit_editions((before, *item.earlier), len(data))),
         signal=reaction.signal,
     )
 
 
-def rolled_back(item: Item, now_ns: int, reaction: Reaction) -> Item:
-    """The content before the present one, which becomes the earlier one: a second time undoes it.
-
-    Raises FailedPrecondition when there is nothing to go back to.
+def roll_back(item: Item, now_ns: int, reaction: ContentReaction) -> Item:
+    """Return the item with its previous content; doing it twice undoes it. Raises
+    FailedPrecondition if there is none.
     """
     if not item.earlier:
         raise FailedPrecondition(f"{item.KIND} {item.spec.Name} has no earlier content")
     last, *older = item.earlier
-    return with_content(replace(item, earlier=tuple(older)), last.data, now_ns, reaction)
+    return replace_content(replace(item, earlier=tuple(older)), last.data, now_ns, reaction)
 
 
-def _worth_keeping(earlier: Sequence[Edition], size: int) -> Iterator[Edition]:
+def _limit_editions(earlier: Sequence[Edition], size: int) -> Iterator[Edition]:
     for each in earlier[:KEPT]:
         size += len(each.data)
         if size > RECORD_CHARACTERS:
@@ -156,12 +157,12 @@ def _worth_keeping(earlier: Sequence[Edition], size: int) -> Iterator[Edition]:
         yield each
 
 
-def restarts(tables: Tables, item: Secret | Config) -> list[Change]:
-    """Services that use it, asked to replace their tasks as `service update --force` does."""
+def plan_restarts(tables: Tables, item: Secret | Config) -> list[Change]:
+    """Return updates that replace the tasks of the item's services, like `update --force`."""
     found: list[Change] = []
     for service in tables.all(Service):
         task = service.spec.TaskTemplate
-        if service.job is None and uses(service, item.id):
+        if service.job is None and is_user(service, item.id):
             forced = replace(task, ForceUpdate=task.ForceUpdate + 1)
             changed = replace(
                 service,
@@ -176,7 +177,8 @@ def restarts(tables: Tables, item: Secret | Config) -> list[Change]:
     return found
 
 
-def uses(service: Service, identifier: str) -> bool:
+def is_user(service: Service, identifier: str) -> bool:
+    """Return whether the service uses the secret or config with this id."""
     container = service.spec.TaskTemplate.ContainerSpec
     if container is None:
         return False
@@ -185,19 +187,19 @@ def uses(service: Service, identifier: str) -> bool:
     )
 
 
-def editions_view(item: Secret | Config) -> list[EditionView] | None:
-    """The newest first; None for what never changed."""
+def view_editions(item: Secret | Config) -> list[EditionView] | None:
+    """Return the editions, newest first; None if the content never changed."""
     if item.edition == 1:
         return None
     present = Edition(number=item.edition, data="", since_ns=item.since_ns)
     return [
-        EditionView(Number=each.number, CreatedAt=moment(each.since_ns))
+        EditionView(Number=each.number, CreatedAt=format_moment(each.since_ns))
         for each in (present, *item.earlier)
     ]
 
 
 def check_content(content: str, kind: str, limit: int) -> None:
-    """`content` is base64. Raises Refused for too little or too much."""
+    """Raise Refused unless the base64 `content` has between 1 and `limit` - 1 bytes."""
     try:
         size = len(base64.b64decode(content, validate=True))
     except (binascii.Error, ValueError) as error:

@@ -1,4 +1,4 @@
-"""What the API does with secrets and configs alike: files for the containers of services."""
+"""The API's operations on secrets and configs. Their content changes by editions.py only."""
 
 import re
 from collections.abc import Callable, Sequence
@@ -8,9 +8,16 @@ from msgspec.structs import replace
 
 from sampan.swarm.control import editions
 from sampan.swarm.control.editions import Asked, Item
-from sampan.swarm.control.lookup import begins, check_version, describe_object, find, remove, write
+from sampan.swarm.control.lookup import (
+    check_version,
+    describe_object,
+    find,
+    has_prefix,
+    remove,
+    write,
+)
 from sampan.swarm.control.refusals import Failed, Refused, Taken
-from sampan.swarm.model import Config, Secret, Service, new_id
+from sampan.swarm.model import Config, Secret, Service, generate_id
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.filters import Filters
 from sampan.wire.swarm import ConfigSpec, SecretSpec
@@ -24,7 +31,7 @@ LIMIT_BYTES = {"secret": 512_000, "config": 1_024_000}  # the first size too lar
 FILTERS = ("id", "name", "names", "label")
 
 
-class Files(Generic[Item, Spec, View]):
+class SwarmFiles(Generic[Item, Spec, View]):
     """The API's operations on secrets, or on configs."""
 
     def __init__(
@@ -45,8 +52,8 @@ class Files(Generic[Item, Spec, View]):
         return [
             self._view(item)
             for item in sorted(self._store.tables.all(self._kind), key=lambda each: each.id)
-            if begins(filters, "id", item.id)
-            and begins(filters, "name", item.spec.Name)
+            if has_prefix(filters, "id", item.id)
+            and has_prefix(filters, "name", item.spec.Name)
             and filters.match_exact("names", item.spec.Name)
             and filters.match_labels(item.spec.Labels or {})
         ]
@@ -55,7 +62,9 @@ class Files(Generic[Item, Spec, View]):
         return self._view(self._find(text))
 
     async def create(self, spec: Spec) -> Created:
-        """Raises Refused, Taken."""
+        """Store a new item. Raises Refused, Taken, and Failed for a secret's driver: there are
+        none.
+        """
         word = self._kind.KIND
         check_name(spec.Name)
         if isinstance(spec, SecretSpec) and spec.Driver is not None:
@@ -68,17 +77,19 @@ class Files(Generic[Item, Spec, View]):
         return Created(ID=item.id)
 
     async def update(self, text: str, version: int, spec: Spec, asked: Asked | None = None) -> None:
-        """Labels, and the content where that is asked for."""
+        """Replace the labels, and the content if that is asked for."""
         item = self._find(text)
         asked = asked or Asked()
-        editions.check(item, spec, asked)  # whoever asks with no version learns that much
+        editions.check_update(item, spec, asked)  # whoever asks with no version learns that much
         check_version(item, version)
         await editions.update(self._store, item, spec, asked, self._limit_bytes)
 
     async def remove(self, text: str) -> None:
-        """Raises Refused while a service uses it."""
+        """Remove an item. Raises Refused while a service uses it."""
         item = self._find(text)
-        users = [each for each in self._store.tables.all(Service) if editions.uses(each, item.id)]
+        users = [
+            each for each in self._store.tables.all(Service) if editions.is_user(each, item.id)
+        ]
         if names := sorted(service.spec.Name for service in users):
             raise Refused(
                 f"{item.KIND} '{item.spec.Name}' is in use by the following "
@@ -100,23 +111,23 @@ def check_name(name: str) -> None:
         )
 
 
-def make_secrets(store: Store) -> Files[Secret, SecretSpec, SecretView]:
-    return Files(store, Secret, lambda spec: Secret(id=new_id(), spec=spec), _view_secret)
+def make_secrets(store: Store) -> SwarmFiles[Secret, SecretSpec, SecretView]:
+    return SwarmFiles(store, Secret, lambda spec: Secret(id=generate_id(), spec=spec), _view_secret)
 
 
-def make_configs(store: Store) -> Files[Config, ConfigSpec, ConfigView]:
-    return Files(store, Config, lambda spec: Config(id=new_id(), spec=spec), _view_config)
+def make_configs(store: Store) -> SwarmFiles[Config, ConfigSpec, ConfigView]:
+    return SwarmFiles(store, Config, lambda spec: Config(id=generate_id(), spec=spec), _view_config)
 
 
 def _view_secret(secret: Secret) -> SecretView:
     return SecretView(
         **describe_object(secret),
         Spec=replace(secret.spec, Data=""),
-        Editions=editions.editions_view(secret),
+        Editions=editions.view_editions(secret),
     )
 
 
 def _view_config(config: Config) -> ConfigView:
     return ConfigView(
-        **describe_object(config), Spec=config.spec, Editions=editions.editions_view(config)
+        **describe_object(config), Spec=config.spec, Editions=editions.view_editions(config)
     )

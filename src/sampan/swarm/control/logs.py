@@ -38,14 +38,15 @@ class LogSource(Protocol):
         *,
         later: Callable[[Task], bool] | None = None,
     ) -> AsyncGenerator[Sequence[LogLine], None]:
-        """Records of tasks on any nodes; `later` says which new tasks are followed as well.
-        Raises SampanError at the end for what couldn't be read."""
+        """Stream the records of tasks on any nodes; `later` selects new tasks to follow as well.
+        Raises SampanError at the end if some couldn't be read.
+        """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class LogRequest:
-    """`options` are for the nodes, the other two for how a record is written."""
+    """A client's request: `options` select records, the other two say how to write them."""
 
     options: LogOptions
     timestamps: bool = False
@@ -58,7 +59,7 @@ class Logs:
         self._source = source
 
     def of_service(self, text: str, request: LogRequest) -> tuple[bool, AsyncIterator[bytes]]:
-        """Whether the output is raw, and its chunks. Raises at once what can be wrong."""
+        """Return whether the output is raw (a TTY), and its chunks. Bad requests raise at once."""
         service = find(self._store.tables, Service, text)
         container = service.spec.TaskTemplate.ContainerSpec
         is_raw = container is not None and container.TTY
@@ -75,9 +76,9 @@ class Logs:
     ) -> tuple[bool, AsyncIterator[bytes]]:
         if not (request.options.stdout or request.options.stderr):
             raise NoStream
-        return is_raw, self._chunks(select, request, is_raw=is_raw)
+        return is_raw, self._stream(select, request, is_raw=is_raw)
 
-    async def _chunks(
+    async def _stream(
         self, select: Callable[[Task], bool], request: LogRequest, *, is_raw: bool
     ) -> AsyncIterator[bytes]:
         tasks = [task for task in self._store.tables.all(Task) if select(task)]
@@ -85,7 +86,7 @@ class Logs:
         try:
             async with aclosing(self._source.read(tasks, request.options, later=select)) as batches:
                 async for batch in batches:
-                    if chunk := b"".join(map(writer.written, batch)):
+                    if chunk := b"".join(map(writer.format_line, batch)):
                         yield chunk
         except SampanError as error:
             # The status is spent; the fourth stream is for that, and clients print it.
@@ -94,7 +95,7 @@ class Logs:
 
 
 class _Writer:
-    """Records as the API has them: time, details, text. Details are the same again and again."""
+    """Formats records for the API: time, details, text. Caches each task's details."""
 
     def __init__(self, tables: Tables, request: LogRequest, *, is_raw: bool) -> None:
         self._tables = tables
@@ -102,11 +103,11 @@ class _Writer:
         self._is_raw = is_raw
         self._told: dict[str, tuple[dict[str, str], bytes]] = {}  # by task: details as written last
 
-    def written(self, line: LogLine) -> bytes:
-        """Nothing of a task that was never known."""
+    def format_line(self, line: LogLine) -> bytes:
+        """Return the record's bytes; nothing if details are wanted and the task is unknown."""
         text = line.data
         if self._request.details:
-            details = self._details(line)
+            details = self._format_details(line)
             if not details:
                 return b""
             text = details + text
@@ -116,7 +117,7 @@ class _Writer:
             return text
         return frame(Stream.STDERR if line.stream == "stderr" else Stream.STDOUT, text)
 
-    def _details(self, line: LogLine) -> bytes:
+    def _format_details(self, line: LogLine) -> bytes:
         told = self._told.get(line.task_id)
         if told is not None and told[0] == line.details:
             return told[1]

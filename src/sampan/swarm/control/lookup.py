@@ -13,8 +13,8 @@ from sampan.swarm.control.refusals import Ambiguous, NoSuch, OutOfSequence, Take
 from sampan.swarm.model import Node, Object
 from sampan.swarm.store.interface import (
     Change,
-    NameTaken,
     ObjectMissing,
+    ObjectNameTaken,
     OutOfDate,
     Remove,
     Store,
@@ -27,11 +27,11 @@ Item = TypeVar("Item", bound=Object)
 
 
 def find(tables: Tables, kind: type[Item], text: str) -> Item:
-    """Raises NoSuch, Ambiguous."""
+    """Return the object with this id, name or id prefix. Raises NoSuch, Ambiguous."""
     exact = tables.find(kind, text)
     if exact is not None:
         return exact
-    for found in (_named(tables, kind, text), tables.find_prefix(kind, text) if text else []):
+    for found in (_list_named(tables, kind, text), tables.find_prefix(kind, text) if text else []):
         if len(found) > 1:
             raise Ambiguous(kind.KIND, text, len(found))
         if found:
@@ -39,7 +39,7 @@ def find(tables: Tables, kind: type[Item], text: str) -> Item:
     raise NoSuch(kind.KIND, text)
 
 
-def _named(tables: Tables, kind: type[Item], text: str) -> Sequence[Item]:
+def _list_named(tables: Tables, kind: type[Item], text: str) -> Sequence[Item]:
     if kind is Node:
         return [
             node
@@ -56,17 +56,17 @@ def check_version(item: Object, version: int) -> None:
 
 
 async def write(store: Store, *changes: Change) -> int:
-    """One transaction, its failures in the words of clients."""
+    """Apply one transaction, and translate its failures to Docker's errors."""
     try:
         return await store.apply(*changes)
     except (OutOfDate, ObjectMissing) as error:
         raise OutOfSequence from error
-    except NameTaken as error:
+    except ObjectNameTaken as error:
         raise Taken(error.message) from error
 
 
 async def remove(store: Store, item: Object) -> None:
-    """Whatever its version is by now; gone already is as good."""
+    """Remove an object whatever its version is by now; it may be gone already."""
     current: Object | None = item
     while current is not None:
         try:
@@ -78,16 +78,16 @@ async def remove(store: Store, item: Object) -> None:
             return
 
 
-def index_of(version: int) -> ObjectVersion:
+def view_version(version: int) -> ObjectVersion:
     return ObjectVersion(Index=version)
 
 
-def moment(time_ns: int) -> str:
+def format_moment(time_ns: int) -> str:
     return gotime.format_ns(time_ns)
 
 
-def begins(filters: Filters, key: str, value: str) -> bool:
-    """Whether a value of the filter is the beginning; true when it isn't filtered on."""
+def has_prefix(filters: Filters, key: str, value: str) -> bool:
+    """Return whether `value` begins with one of the filter's values, or there is no such filter."""
     return key not in filters or any(value.startswith(each) for each in filters.get(key))
 
 
@@ -100,7 +100,7 @@ class ObjectHead(TypedDict):
 
 def describe_object(item: Object) -> ObjectHead:
     """Return the members that the API's views of all objects begin with."""
-    created, updated = moment(item.created_ns), moment(item.updated_ns)
+    created, updated = format_moment(item.created_ns), format_moment(item.updated_ns)
     return ObjectHead(
-        ID=item.id, Version=index_of(item.version), CreatedAt=created, UpdatedAt=updated
+        ID=item.id, Version=view_version(item.version), CreatedAt=created, UpdatedAt=updated
     )

@@ -13,14 +13,14 @@ from sampan.errors import AlreadyExists, InvalidArgument, Unsupported
 from sampan.network.model import OPTION_ENABLE_IPV6
 from sampan.network.options import parse_truth
 from sampan.swarm.allocator.addresses import warn_of_crowded
-from sampan.swarm.allocator.subnets import allocated
+from sampan.swarm.allocator.subnets import allocate_network
 from sampan.swarm.control import network_details, views
-from sampan.swarm.control.lookup import find, moment, remove, write
+from sampan.swarm.control.lookup import find, format_moment, remove, write
 from sampan.swarm.control.refusals import FailedPrecondition, Refused, Taken
 from sampan.swarm.control.spec_check import check_name
-from sampan.swarm.model import Network, Node, Service, Task, new_id
+from sampan.swarm.model import Network, Node, Service, Task, generate_id
 from sampan.swarm.networkmap import is_encrypted
-from sampan.swarm.orchestrator.policies import networks_of, publishes
+from sampan.swarm.orchestrator.policies import has_ingress_ports, list_networks
 from sampan.swarm.states import has_ended
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.filters import Filters
@@ -42,21 +42,23 @@ class SwarmNetworks:
         self._warnings: list[str] = []
 
     def find(self, text: str) -> Network:
-        """Raises NoSuch, Ambiguous."""
+        """Return the network with this id, name or id prefix. Raises NoSuch, Ambiguous."""
         return find(self._store.tables, Network, text)
 
     def all(self) -> Sequence[Network]:
         return sorted(self._store.tables.all(Network), key=lambda each: each.id)
 
     async def create(self, request: NetworkCreate) -> str:
-        """The id. Raises InvalidArgument, NameInUse, Taken, Unsupported."""
+        """Store a new network and return its id. Raises InvalidArgument, NameInUse, Taken,
+        Unsupported.
+        """
         name = request.Name.strip()
         if not name:
             raise InvalidArgument("network name can not be empty")
         driver = request.Driver or DRIVER
         if driver != DRIVER:
             raise Unsupported(f"driver {driver} can't be used for networks of a swarm")
-        _check_built(request)
+        _refuse_unsupported(request)
         if self._store.tables.find_named(Network, name) is not None:
             raise NameInUse(name)
         check_name(name)
@@ -64,7 +66,7 @@ class SwarmNetworks:
             self._check_ingress(request)
         _check_pools(request.IPAM)
         network = Network(
-            id=new_id(),
+            id=generate_id(),
             name=name,
             driver=driver,
             labels=request.Labels or {},
@@ -83,19 +85,19 @@ class SwarmNetworks:
             )
         tables = self._store.tables  # the allocator gives the addresses; what it can't is said now
         cluster = tables.cluster
-        allocated(network, tables.all(Network), cluster, tables.all(Node))
+        allocate_network(network, tables.all(Network), cluster, tables.all(Node))
         await write(self._store, Create(network))
         return network.id
 
     async def remove(self, network: Network) -> None:
-        """Raises FailedPrecondition while services or containers are in it."""
+        """Remove a network. Raises FailedPrecondition while services or containers are in it."""
         tables = self._store.tables
         for service in tables.all(Service):
-            if network.ingress and publishes(service.spec):
+            if network.ingress and has_ingress_ports(service.spec):
                 raise FailedPrecondition(
                     f"ingress network cannot be removed because service {service.id} depends on it"
                 )
-            if any(each.Target == network.id for each in networks_of(service.spec)):
+            if any(each.Target == network.id for each in list_networks(service.spec)):
                 raise FailedPrecondition(f"network {network.id} is in use by service {service.id}")
         for task in tables.all(Task):
             is_attachment = task.spec.NetworkAttachmentSpec is not None
@@ -104,20 +106,22 @@ class SwarmNetworks:
         await remove(self._store, network)
 
     def list_warnings(self) -> list[str]:
-        """Of networks that will soon be full. Each ping asks, so they're counted after changes."""
+        """Return warnings about nearly full networks; they are counted only after changes."""
         if self._counted_at != (revision := self._store.tables.revision):
             self._counted_at = revision
             self._warnings = list(warn_of_crowded(self._store.tables))
         return self._warnings
 
-    def tasks_in(self, network: Network) -> Iterable[Task]:
+    def list_tasks_in(self, network: Network) -> Iterable[Task]:
         return (task for task in self._store.tables.all(Task) if _is_in(task, network))
 
-    def detailed(self, shown: NetworkView, network: Network, *, verbose: bool) -> NetworkView:
-        """With the nodes that are in it and, if `verbose`, its services' tasks everywhere."""
+    def add_details(self, shown: NetworkView, network: Network, *, verbose: bool) -> NetworkView:
+        """Return the view with the network's nodes and, if `verbose`, its services' tasks."""
         tables = self._store.tables
-        services = network_details.services(tables, network, shown.Containers) if verbose else {}
-        return replace(shown, Peers=network_details.peers(tables, network), Services=services)
+        services = (
+            network_details.view_services(tables, network, shown.Containers) if verbose else {}
+        )
+        return replace(shown, Peers=network_details.list_peers(tables, network), Services=services)
 
     def _check_ingress(self, request: NetworkCreate) -> None:
         if request.Attachable:
@@ -127,8 +131,8 @@ class SwarmNetworks:
                 raise Taken(f"ingress network ({network.id}) is already present")
 
 
-def _check_built(request: NetworkCreate) -> None:
-    """What would be dropped without a word is refused by its name."""
+def _refuse_unsupported(request: NetworkCreate) -> None:
+    """Refuse the options that networks of a swarm don't implement."""
     options = request.Options or {}
     if request.EnableIPv4 is False:
         raise InvalidArgument("IPv4 cannot be disabled in a Swarm scoped network")
@@ -139,36 +143,38 @@ def _check_built(request: NetworkCreate) -> None:
 
 
 def _wants_ipv6(request: NetworkCreate) -> bool:
-    """Stack files of the docker CLI have no other way to say so than the option."""
+    """Return whether IPv6 is asked for, by the flag or by the option that stack files use."""
     said = (request.Options or {}).get(OPTION_ENABLE_IPV6, "")
     return bool(request.EnableIPv6) or bool(said and parse_truth(OPTION_ENABLE_IPV6, said))
 
 
-def view(network: Network, containers: dict[str, NetworkContainer] | None = None) -> NetworkView:
+def view_network(
+    network: Network, containers: dict[str, NetworkContainer] | None = None
+) -> NetworkView:
     asked = network.ipam
     return NetworkView(
         Name=network.name,
         Id=network.id,
-        Created=moment(network.created_ns),
+        Created=format_moment(network.created_ns),
         Scope="swarm",
         Driver=network.driver,
         EnableIPv6=network.ipv6,
         IPAM=IPAMView(
             Driver=(asked.Driver if asked is not None else "") or "default",
             Options=asked.Options if asked is not None else None,
-            Config=views.pools(network),
+            Config=views.list_pools(network),
         ),
         Internal=network.internal,
         Attachable=network.attachable,
         Ingress=network.ingress,
         Containers=containers or {},
-        Options=views.driver_options(network),
+        Options=views.list_driver_options(network),
         Labels=dict(network.labels),
     )
 
 
-def matches(network: Network, filters: Filters, *, is_used: bool) -> bool:
-    """The filters of GET /networks."""
+def is_selected(network: Network, filters: Filters, *, is_used: bool) -> bool:
+    """Return whether the network passes the filters of GET /networks."""
     if "type" in filters and "custom" not in filters.get("type"):
         return False
     if "dangling" in filters and filters.boolean("dangling") == (is_used or network.ingress):

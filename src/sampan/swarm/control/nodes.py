@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from sampan.errors import Internal, InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.control import views
-from sampan.swarm.control.lookup import begins, find, remove
+from sampan.swarm.control.lookup import find, has_prefix, remove
 from sampan.swarm.control.refusals import FailedPrecondition, OutOfSequence
 from sampan.swarm.model import Node
 from sampan.swarm.states import NodeState
@@ -30,15 +30,15 @@ MEMBERSHIPS = frozenset({"accepted", "pending"})
 
 @dataclass(frozen=True, slots=True)
 class ManagerState:
-    """How a manager stands in the store, as asked of the store's members."""
+    """A manager's state in the store: whether it leads, and whether it answers."""
 
     leads: bool
     is_reachable: bool
 
 
-class Managers(Protocol):
+class ManagerStates(Protocol):
     def manager_states(self) -> Mapping[str, ManagerState]:
-        """By node id; a manager that isn't there counts as reachable and no leader."""
+        """Return the states by node id; a missing manager counts as reachable and not leading."""
         ...
 
 
@@ -50,7 +50,7 @@ class BadFilter(Internal):
 
 
 class Nodes:
-    def __init__(self, store: Store, managers: Managers) -> None:
+    def __init__(self, store: Store, managers: ManagerStates) -> None:
         self._store = store
         self._managers = managers
 
@@ -62,17 +62,17 @@ class Nodes:
             return []  # whoever has joined is accepted
         states = self._managers.manager_states()
         return [
-            views.node_view(node, _manager(node, states))
+            views.view_node(node, _view_manager(node, states))
             for node in sorted(self._store.tables.all(Node), key=lambda each: each.id)
-            if _matches(node, filters)
+            if _is_selected(node, filters)
         ]
 
     def inspect(self, text: str) -> NodeView:
         node = find(self._store.tables, Node, text)
-        return views.node_view(node, _manager(node, self._managers.manager_states()))
+        return views.view_node(node, _view_manager(node, self._managers.manager_states()))
 
     async def update(self, text: str, version: int, spec: NodeSpec) -> None:
-        """Raises InvalidArgument, FailedPrecondition, OutOfSequence."""
+        """Replace a node's spec. Raises InvalidArgument, FailedPrecondition, OutOfSequence."""
         node = find(self._store.tables, Node, text)
         role, availability = spec.Role.lower(), spec.Availability.lower()
         if role not in ROLES:
@@ -97,7 +97,9 @@ class Nodes:
                 return
 
     async def remove(self, text: str, *, force: bool = False) -> None:
-        """Raises FailedPrecondition for managers, and for nodes that are there unless forced."""
+        """Remove a node. Raises FailedPrecondition for managers and, unless forced, nodes that are
+        up.
+        """
         node = find(self._store.tables, Node, text)
         if node.manager is not None or node.role == "manager":
             raise FailedPrecondition(
@@ -116,7 +118,9 @@ class Nodes:
             raise FailedPrecondition("attempting to demote the last manager of the swarm")
         states = self._managers.manager_states()
         reachable = [
-            each for each in managers if each.id != node.id and _state(each, states).is_reachable
+            each
+            for each in managers
+            if each.id != node.id and _get_state(each, states).is_reachable
         ]
         if len(reachable) < (len(managers) - 1) // 2 + 1:
             raise FailedPrecondition(
@@ -124,14 +128,14 @@ class Nodes:
             )
 
 
-def _state(node: Node, states: Mapping[str, ManagerState]) -> ManagerState:
+def _get_state(node: Node, states: Mapping[str, ManagerState]) -> ManagerState:
     return states.get(node.id, ManagerState(leads=False, is_reachable=True))
 
 
-def _manager(node: Node, states: Mapping[str, ManagerState]) -> ManagerStatusView | None:
+def _view_manager(node: Node, states: Mapping[str, ManagerState]) -> ManagerStatusView | None:
     if node.manager is None:
         return None
-    state = _state(node, states)
+    state = _get_state(node, states)
     return ManagerStatusView(
         Leader=state.leads,
         Reachability="reachable" if state.is_reachable else "unreachable",
@@ -145,10 +149,10 @@ def _check_values(filters: Filters, key: str, allowed: frozenset[str]) -> None:
             raise BadFilter(key, value)
 
 
-def _matches(node: Node, filters: Filters) -> bool:
+def _is_selected(node: Node, filters: Filters) -> bool:
     return (
-        begins(filters, "id", node.id)
-        and begins(filters, "name", node.spec.Name or node.description.hostname)
+        has_prefix(filters, "id", node.id)
+        and has_prefix(filters, "name", node.spec.Name or node.description.hostname)
         and filters.match_exact("role", node.spec.Role or node.role)
         and filters.match_labels(node.description.engine_labels)
         and filters.match_labels(node.spec.Labels or {}, key="node.label")

@@ -1,4 +1,4 @@
-"""What a service's document refers to: networks, secrets, configs, and ports that others have.
+"""Checks a service's references: networks, secrets, configs, and ports of other services.
 
 Networks are given by name or id and kept by id; predefined ones of a node (host, bridge) stay as
 they are. A reference to a secret or config must fit in both id and name.
@@ -12,7 +12,7 @@ from sampan.errors import Internal, NotFound
 from sampan.swarm.control.lookup import find
 from sampan.swarm.control.refusals import FailedPrecondition, NoSuch, Refused
 from sampan.swarm.model import Config, Network, Secret, Service
-from sampan.swarm.orchestrator.policies import ports_of, publishes
+from sampan.swarm.orchestrator.policies import has_ingress_ports, list_ports
 from sampan.swarm.store.tables import Tables
 from sampan.wire.services import (
     NetworkAttachmentConfig,
@@ -24,7 +24,7 @@ from sampan.wire.services import (
 NODE_NETWORKS = frozenset({"host", "bridge"})
 
 
-class NetworkMissing(Internal):
+class UnknownServiceNetwork(Internal):
     """dockerd answers 500 here."""
 
     def __init__(self, name: str) -> None:
@@ -38,35 +38,41 @@ class NotASwarmNetwork(NotFound):
         )
 
 
-def resolve(tables: Tables, spec: ServiceSpec) -> ServiceSpec:
-    """With networks by id. Raises Refused and others for what isn't there."""
+def resolve_networks(tables: Tables, spec: ServiceSpec) -> ServiceSpec:
+    """Return the spec with its networks named by id. Raises Refused and others."""
     networks = spec.TaskTemplate.Networks
     if networks:
-        found = [_network(tables, network) for network in networks]
+        found = [_resolve_network(tables, network) for network in networks]
         spec = replace(spec, TaskTemplate=replace(spec.TaskTemplate, Networks=found))
     if spec.Networks:
-        spec = replace(spec, Networks=[_network(tables, network) for network in spec.Networks])
+        spec = replace(
+            spec, Networks=[_resolve_network(tables, network) for network in spec.Networks]
+        )
     return spec
 
 
 def check_references(tables: Tables, spec: ServiceSpec, *, service_id: str = "") -> None:
-    """`service_id`: whose own ports don't count."""
+    """Refuse missing secrets, configs and ingress, and ports of services other than
+    `service_id`.
+    """
     if spec.TaskTemplate.ContainerSpec is not None:
         _check_files(tables, spec.TaskTemplate.ContainerSpec)
-    if ports := ports_of(spec):
+    if ports := list_ports(spec):
         _check_ports(tables, ports, service_id)
-    if publishes(spec) and not any(network.ingress for network in tables.all(Network)):
+    if has_ingress_ports(spec) and not any(network.ingress for network in tables.all(Network)):
         raise FailedPrecondition("service needs ingress network, but no ingress network is present")
 
 
-def _network(tables: Tables, attachment: NetworkAttachmentConfig) -> NetworkAttachmentConfig:
+def _resolve_network(
+    tables: Tables, attachment: NetworkAttachmentConfig
+) -> NetworkAttachmentConfig:
     name = attachment.Target
     try:
         network = find(tables, Network, name)
     except NoSuch as error:
         if name in NODE_NETWORKS:
             return attachment
-        raise (NotASwarmNetwork(name) if name == "none" else NetworkMissing(name)) from error
+        raise (NotASwarmNetwork(name) if name == "none" else UnknownServiceNetwork(name)) from error
     if network.ingress:
         raise Refused(
             f'Service cannot be explicitly attached to the ingress network "{network.name}"'
@@ -96,7 +102,7 @@ def _refuse_missing(kind: str, names: list[str]) -> None:
 
 
 def _check_ports(tables: Tables, ports: Iterable[PortConfig], service_id: str) -> None:
-    """An ingress port is the swarm's; a host port clashes only with ingress ones.
+    """Refuse ports that another service has; host ports clash only with ingress ports.
 
     Two services may ask for the same host port: they then need different nodes.
     """
@@ -110,7 +116,7 @@ def _check_ports(tables: Tables, ports: Iterable[PortConfig], service_id: str) -
             continue
         # ports that were given stay taken until an update is through
         for port in (
-            *ports_of(service.spec),
+            *list_ports(service.spec),
             *(service.endpoint.ports if service.endpoint else ()),
         ):
             mode = wanted.get((port.Protocol, port.PublishedPort))

@@ -1,4 +1,4 @@
-"""Why a manager refuses, in the words of Docker's clients.
+"""A manager's refusals, in the words that Docker's clients expect.
 
 dockerd hands its managers' answers on with their gRPC code in front, and clients match on the
 whole text; so these errors carry it as well. The kind decides the HTTP status.
@@ -7,7 +7,7 @@ whole text; so these errors carry it as well. The kind decides the HTTP status.
 from sampan.errors import AlreadyExists, Internal, InvalidArgument, NotFound, Unsupported
 
 
-def _text(code: str, text: str) -> str:
+def _format_rpc_error(code: str, text: str) -> str:
     return f"rpc error: code = {code} desc = {text}"
 
 
@@ -15,35 +15,35 @@ class Refused(InvalidArgument):
     """The request can't be right (400)."""
 
     def __init__(self, text: str) -> None:
-        super().__init__(_text("InvalidArgument", text))
+        super().__init__(_format_rpc_error("InvalidArgument", text))
 
 
 class FailedPrecondition(InvalidArgument):
     """The swarm's state doesn't allow it (400)."""
 
     def __init__(self, text: str) -> None:
-        super().__init__(_text("FailedPrecondition", text))
+        super().__init__(_format_rpc_error("FailedPrecondition", text))
 
 
 class Taken(AlreadyExists):
-    """409."""
+    """The name or object exists already (409)."""
 
     def __init__(self, text: str) -> None:
-        super().__init__(_text("AlreadyExists", text))
+        super().__init__(_format_rpc_error("AlreadyExists", text))
 
 
-class NotAllowed(Unsupported):
+class NotImplementedInSwarm(Unsupported):
     """Never possible in a swarm (501)."""
 
     def __init__(self, text: str) -> None:
-        super().__init__(_text("Unimplemented", text))
+        super().__init__(_format_rpc_error("Unimplemented", text))
 
 
 class Failed(Internal):
-    """What Docker reports as an unknown error (500)."""
+    """A failure that Docker reports as an unknown error (500)."""
 
     def __init__(self, text: str) -> None:
-        super().__init__(_text("Unknown", text))
+        super().__init__(_format_rpc_error("Unknown", text))
 
 
 class OutOfSequence(Failed):

@@ -16,27 +16,32 @@ from sampan.errors import Internal
 from sampan.lib import gotime
 from sampan.lib.dataclass import KW_ONLY, dataclass
 from sampan.swarm.control import views
-from sampan.swarm.control.lookup import begins, find, remove, write
-from sampan.swarm.control.references import check_references, resolve
-from sampan.swarm.control.refusals import FailedPrecondition, NotAllowed, OutOfSequence, Taken
-from sampan.swarm.control.spec_check import check
-from sampan.swarm.control.spec_defaults import with_defaults
-from sampan.swarm.control.spec_form import formed
-from sampan.swarm.model import JobStatus, Service, Task, UpdateStatus, new_id
-from sampan.swarm.orchestrator.balance import moves
-from sampan.swarm.orchestrator.policies import JOBS, mode_of
-from sampan.swarm.orchestrator.rebalance import find_unsettled, move, targets
-from sampan.swarm.orchestrator.scheduled import next_run
+from sampan.swarm.control.lookup import find, has_prefix, remove, write
+from sampan.swarm.control.references import check_references, resolve_networks
+from sampan.swarm.control.refusals import (
+    FailedPrecondition,
+    NotImplementedInSwarm,
+    OutOfSequence,
+    Taken,
+)
+from sampan.swarm.control.spec_check import check_spec
+from sampan.swarm.control.spec_defaults import fill_defaults
+from sampan.swarm.control.spec_form import normalize_spec
+from sampan.swarm.model import JobStatus, Service, Task, UpdateStatus, generate_id
+from sampan.swarm.orchestrator.balance import choose_moves
+from sampan.swarm.orchestrator.policies import JOBS, get_mode
+from sampan.swarm.orchestrator.rebalance import find_unsettled, list_targets, plan_move
+from sampan.swarm.orchestrator.scheduled import begin_run
+from sampan.swarm.service_labels import (
+    check_labels,
+    find_scaling,
+    get_schedule_text,
+    keep_scaled_replicas,
+    list_label_warnings,
+)
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Store, Update
-from sampan.swarm.store.tables import place_of
-from sampan.swarm.wishes import (
-    check_wishes,
-    list_label_warnings,
-    scaling_of,
-    schedule_text,
-    with_own_count,
-)
+from sampan.swarm.store.tables import get_place
 from sampan.wire.filters import Filters
 from sampan.wire.services import ServiceSpec
 from sampan.wire.swarm_views import (
@@ -56,7 +61,7 @@ class UnknownOption(Internal):
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class Services:
+class SwarmServices:
     store: Store
     _: KW_ONLY
     random_name: Callable[[], str]
@@ -66,10 +71,10 @@ class Services:
         filters.check_keys(FILTERS)
         tables = self.store.tables
         chosen = sorted(
-            (each for each in tables.all(Service) if _matches(each, filters)),
+            (each for each in tables.all(Service) if _is_selected(each, filters)),
             key=lambda each: each.id,
         )
-        found = [views.service_view(service) for service in chosen]
+        found = [views.view_service(service) for service in chosen]
         if not status:
             return found
         return [
@@ -78,27 +83,27 @@ class Services:
         ]
 
     def inspect(self, text: str, *, insert_defaults: bool = False) -> ServiceView:
-        view = views.service_view(find(self.store.tables, Service, text))
-        return replace(view, Spec=with_defaults(view.Spec)) if insert_defaults else view
+        view = views.view_service(find(self.store.tables, Service, text))
+        return replace(view, Spec=fill_defaults(view.Spec)) if insert_defaults else view
 
     async def create(self, spec: ServiceSpec, *, registry_auth: str = "") -> ServiceCreated:
-        """Raises Refused, Taken and others."""
+        """Check, complete and store a new service. Raises Refused, Taken and others."""
         tables = self.store.tables
-        spec = resolve(tables, formed(spec, name=self.random_name()))
-        check(spec)
-        check_wishes(spec)
-        spec = with_own_count(spec, None)
+        spec = resolve_networks(tables, normalize_spec(spec, name=self.random_name()))
+        check_spec(spec)
+        check_labels(spec)
+        spec = keep_scaled_replicas(spec, None)
         if tables.find_named(Service, spec.Name) is not None:
             raise Taken(
                 f"name conflicts with an existing object: service {spec.Name} already exists"
             )
         check_references(tables, spec)
         service = Service(
-            id=new_id(),
+            id=generate_id(),
             spec=spec,
             spec_version=tables.revision,
             registry_auth=registry_auth,
-            job=_start_job(spec, self.clock()) if mode_of(spec) in JOBS else None,
+            job=start_job(spec, self.clock()) if get_mode(spec) in JOBS else None,
         )
         await write(self.store, Create(service))
         return ServiceCreated(ID=service.id, Warnings=list_label_warnings(spec) or None)
@@ -113,25 +118,25 @@ class Services:
         registry_auth: str = "",
         registry_auth_from: str = "",
     ) -> ServiceUpdated:
-        """Raises Refused, NotAllowed, OutOfSequence and others.
+        """Replace a service's spec, or roll it back. Raises Refused, OutOfSequence and others.
 
         Without credentials of its own the spec takes those of the present or the previous one.
         """
         service = find(self.store.tables, Service, text)
-        wanted = formed(spec, name=service.spec.Name)
+        wanted = normalize_spec(spec, name=service.spec.Name)
         if registry_auth_from not in {"", "spec", "previous-spec"}:
             raise UnknownOption("unsupported registryAuthFrom value")
         if rollback not in {"", "none", PREVIOUS}:
             raise UnknownOption(f"unrecognized rollback option {rollback}")
-        check(wanted)
-        check_wishes(wanted)
+        check_spec(wanted)
+        check_labels(wanted)
         while True:
             held = service.registry_auth
             if registry_auth_from == "previous-spec":
                 held = service.previous_registry_auth
-            changed = self._new(service, version, wanted, registry_auth or held)
+            changed = self._apply_spec(service, version, wanted, registry_auth or held)
             if rollback == PREVIOUS:
-                changed = replace(self._rolled_back(service), job=changed.job)
+                changed = replace(self._roll_back(service), job=changed.job)
             try:
                 await self.store.apply(Update(changed))
             except OutOfDate:
@@ -139,42 +144,42 @@ class Services:
                 service = find(self.store.tables, Service, service.id)
                 await asyncio.sleep(0)
             else:
-                warnings = _differing_count(wanted, changed.spec)
+                warnings = _warn_of_ignored_count(wanted, changed.spec)
                 warnings += list_label_warnings(changed.spec)
                 return ServiceUpdated(Warnings=warnings or None)
 
     async def rebalance(self, text: str) -> Rebalanced:
-        """Tasks that crowd a node go elsewhere, as an update goes. Raises FailedPrecondition."""
+        """Mark tasks on crowded nodes to be replaced elsewhere. Raises FailedPrecondition."""
         service = find(self.store.tables, Service, text)
         if why := find_unsettled(service, self.store.tables):
             raise FailedPrecondition(f"service {service.spec.Name} can't be rebalanced: {why}")
-        nodes = targets(self.store.tables)
-        found = list(moves(service, self.store.tables, nodes))[: self.store.max_changes]
+        nodes = list_targets(self.store.tables)
+        found = list(choose_moves(service, self.store.tables, nodes))[: self.store.max_changes]
         if found:
-            await write(self.store, *map(move, found))
+            await write(self.store, *map(plan_move, found))
         return Rebalanced(Moved=[task.id for task in found])
 
     async def remove(self, text: str) -> None:
-        """Its tasks are removed by the orchestrators."""
+        """Remove a service; the orchestrators remove its tasks."""
         await remove(self.store, find(self.store.tables, Service, text))
 
-    def _new(
+    def _apply_spec(
         self, service: Service, version: int, wanted: ServiceSpec, registry_auth: str
     ) -> Service:
-        """Raises OutOfSequence and others."""
+        """Return the service with the wanted spec. Raises OutOfSequence and others."""
         tables = self.store.tables
         if not _is_current(service, version):
             raise OutOfSequence
-        spec = resolve(tables, wanted)
+        spec = resolve_networks(tables, wanted)
         check_references(tables, spec, service_id=service.id)
         if spec.Name != service.spec.Name:
-            raise NotAllowed("renaming services is not supported")
-        if mode_of(spec) != mode_of(service.spec):
-            raise NotAllowed("service mode change is not allowed")
-        spec = with_own_count(spec, service.spec)
+            raise NotImplementedInSwarm("renaming services is not supported")
+        if get_mode(spec) != get_mode(service.spec):
+            raise NotImplementedInSwarm("service mode change is not allowed")
+        spec = keep_scaled_replicas(spec, service.spec)
         job = service.job
         if job is not None:
-            job = _update_job(job, service.spec, spec, self.clock())
+            job = update_job(job, service.spec, spec, self.clock())
         return replace(
             service,
             spec=spec,
@@ -187,12 +192,12 @@ class Services:
             job=job,
         )
 
-    def _rolled_back(self, service: Service) -> Service:
+    def _roll_back(self, service: Service) -> Service:
         if service.previous_spec is None:
             raise FailedPrecondition(f"service {service.id} does not have a previous spec")
         return replace(
             service,
-            spec=with_own_count(service.previous_spec, service.spec),
+            spec=keep_scaled_replicas(service.previous_spec, service.spec),
             spec_version=service.previous_spec_version,
             previous_spec=service.spec,
             previous_spec_version=service.spec_version,
@@ -206,15 +211,15 @@ class Services:
         )
 
 
-def _differing_count(wanted: ServiceSpec, kept: ServiceSpec) -> list[str]:
+def _warn_of_ignored_count(wanted: ServiceSpec, kept: ServiceSpec) -> list[str]:
     asked, has = wanted.Mode.Replicated, kept.Mode.Replicated
-    if scaling_of(kept) is None or asked == has or has is None:
+    if find_scaling(kept) is None or asked == has or has is None:
         return []
     return [f"service {kept.Name} scales by itself: its number of replicas stays {has.Replicas}"]
 
 
 def _is_current(service: Service, version: int) -> bool:
-    """Whether who read `version` of it has seen the spec that it has now.
+    """Return whether a client that read `version` has seen the service's present spec.
 
     Others write a service as well (addresses, the state of an update); that takes nothing from a
     client who changes the spec. After a rollback revisions don't tell: only the last will do.
@@ -225,35 +230,38 @@ def _is_current(service: Service, version: int) -> bool:
     return service.spec_version < version <= service.version
 
 
-def _matches(service: Service, filters: Filters) -> bool:
+def _is_selected(service: Service, filters: Filters) -> bool:
     spec = service.spec
     return (
-        begins(filters, "id", service.id)
-        and begins(filters, "name", spec.Name)
+        has_prefix(filters, "id", service.id)
+        and has_prefix(filters, "name", spec.Name)
         and filters.match_labels(spec.Labels or {})
-        and filters.match_exact("mode", mode_of(spec))
+        and filters.match_exact("mode", get_mode(spec))
         and filters.match_exact("runtime", spec.TaskTemplate.Runtime or "container")
     )
 
 
-def _start_job(spec: ServiceSpec, now_ns: int) -> JobStatus:
-    if schedule_text(spec)[0]:
+def start_job(spec: ServiceSpec, now_ns: int) -> JobStatus:
+    if get_schedule_text(spec)[0]:
         return JobStatus(considered_ns=now_ns)
     return JobStatus(last_execution_ns=now_ns)
 
 
-def _update_job(job: JobStatus, old: ServiceSpec, new: ServiceSpec, now_ns: int) -> JobStatus:
+def update_job(job: JobStatus, old: ServiceSpec, new: ServiceSpec, now_ns: int) -> JobStatus:
+    """Return a job's status after an update: it runs again, unless it has a schedule and the update
+    isn't forced.
+    """
     is_forced = old.TaskTemplate.ForceUpdate != new.TaskTemplate.ForceUpdate
-    if is_forced or not schedule_text(new)[0]:
-        return next_run(job, now_ns)
-    if schedule_text(old) != schedule_text(new):
+    if is_forced or not get_schedule_text(new)[0]:
+        return begin_run(job, now_ns)
+    if get_schedule_text(old) != get_schedule_text(new):
         return replace(job, considered_ns=now_ns)
     return job
 
 
 def _count_tasks(service: Service, tasks: list[Task]) -> ServiceStatusView:
     mode = service.spec.Mode
-    is_job = mode_of(service.spec) in JOBS
+    is_job = get_mode(service.spec) in JOBS
     iteration = service.job.iteration if service.job is not None else None
     current = [task for task in tasks if not is_job or task.job_iteration == iteration]
     running = sum(
@@ -261,7 +269,7 @@ def _count_tasks(service: Service, tasks: list[Task]) -> ServiceStatusView:
         for task in current
     )
     # by place: of a node that was lost and came back there may be a second one
-    done = {place_of(task) for task in current if task.status.state is TaskState.COMPLETE}
+    done = {get_place(task) for task in current if task.status.state is TaskState.COMPLETE}
     completed = len(done) if is_job else 0
     if mode.Replicated is not None:
         desired = mode.Replicated.Replicas or 0

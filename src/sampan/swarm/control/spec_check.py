@@ -1,4 +1,4 @@
-"""What a service may ask for: the rules that need nothing but its document. Texts are Docker's.
+"""The checks of a service that need nothing but its spec. Their texts are Docker's.
 
 References to networks, secrets, configs and other services' ports are `references`.
 """
@@ -8,11 +8,11 @@ from collections.abc import Iterable
 
 from sampan.errors import InvalidArgument
 from sampan.oci.reference import parse_reference
-from sampan.swarm.agent.templates import BadTemplate, Expander
+from sampan.swarm.agent.templates import Expander, TemplateNotExpanded
 from sampan.swarm.control.refusals import Failed, Refused
 from sampan.swarm.model import Node, Task
-from sampan.swarm.moving import check_moving
 from sampan.swarm.scheduler import constraints
+from sampan.swarm.volume_moves import check_moving_volumes
 from sampan.wire.containers import HealthConfig, Mount
 from sampan.wire.services import (
     EndpointChoice,
@@ -36,8 +36,8 @@ LONGEST_NAME = 63
 _NAME = re.compile(r"[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?")
 
 
-def check(spec: ServiceSpec) -> None:
-    """Raises Refused (Failed for constraints, as Docker has it)."""
+def check_spec(spec: ServiceSpec) -> None:
+    """Raise Refused for an invalid spec (Failed for bad constraints, as Docker does)."""
     check_name(spec.Name)
     _check_task(spec.TaskTemplate)
     for word, policy in (("update", spec.UpdateConfig), ("rollback", spec.RollbackConfig)):
@@ -46,11 +46,11 @@ def check(spec: ServiceSpec) -> None:
     if spec.EndpointSpec is not None:
         _check_endpoint(spec.EndpointSpec)
     _check_mode(spec.Mode, spec)
-    check_moving(spec)
+    check_moving_volumes(spec)
 
 
 def check_name(name: str) -> None:
-    """Of a service or a network. Raises Refused."""
+    """Raise Refused unless the name is valid for a service or a network."""
     if not name:
         raise Refused("meta: name must be provided")
     if _NAME.fullmatch(name) is None:
@@ -129,7 +129,7 @@ def _check_container(container: ServiceContainer) -> None:
 
 
 def _check_templates(container: ServiceContainer) -> None:
-    """By filling them in for a task that might be; nodes would reject each one otherwise."""
+    """Expand the templates for a sample task, so that errors show before nodes reject tasks."""
     expander = Expander(Task(id="taskid", spec=TaskSpec()), Node(id="nodeid", spec=NodeSpec()))
     texts = [("hostname", container.Hostname), *(("env", each) for each in container.Env or ())]
     for mount in container.Mounts or ():
@@ -137,7 +137,7 @@ def _check_templates(container: ServiceContainer) -> None:
     for where, text in texts:
         try:
             expander.expand(text, where)
-        except BadTemplate as error:
+        except TemplateNotExpanded as error:
             raise Refused(str(error)) from error
 
 

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from sampan.lib.gotime import NANOS
-from sampan.swarm.orchestrator.policies import JOBS, MONITOR_NS, RESTART_DELAY_NS, mode_of
+from sampan.swarm.orchestrator.policies import JOBS, MONITOR_NS, RESTART_DELAY_NS, get_mode
 from sampan.wire.services import (
     DNSSettings,
     EndpointChoice,
@@ -19,18 +19,18 @@ STOP_GRACE_NS = 10 * NANOS
 POLICY = UpdatePolicy(Parallelism=1, FailureAction="pause", Monitor=MONITOR_NS, Order="stop-first")
 
 
-def with_defaults(spec: ServiceSpec) -> ServiceSpec:
-    is_job = mode_of(spec) in JOBS
+def fill_defaults(spec: ServiceSpec) -> ServiceSpec:
+    is_job = get_mode(spec) in JOBS
     return replace(
         spec,
-        TaskTemplate=_task(spec.TaskTemplate, is_job=is_job),
-        UpdateConfig=spec.UpdateConfig if is_job else _policy(spec.UpdateConfig),
-        RollbackConfig=spec.RollbackConfig if is_job else _policy(spec.RollbackConfig),
+        TaskTemplate=_fill_task(spec.TaskTemplate, is_job=is_job),
+        UpdateConfig=spec.UpdateConfig if is_job else _fill_policy(spec.UpdateConfig),
+        RollbackConfig=spec.RollbackConfig if is_job else _fill_policy(spec.RollbackConfig),
         EndpointSpec=spec.EndpointSpec or EndpointChoice(Mode="vip"),
     )
 
 
-def _task(task: TaskSpec, *, is_job: bool) -> TaskSpec:
+def _fill_task(task: TaskSpec, *, is_job: bool) -> TaskSpec:
     container = task.ContainerSpec
     if container is not None:
         grace = container.StopGracePeriod
@@ -43,12 +43,12 @@ def _task(task: TaskSpec, *, is_job: bool) -> TaskSpec:
         task,
         ContainerSpec=container,
         Resources=task.Resources or ResourceRequirements(),
-        RestartPolicy=_restart(task.RestartPolicy, is_job=is_job),
+        RestartPolicy=_fill_restart(task.RestartPolicy, is_job=is_job),
         Placement=task.Placement or PlacementRules(),
     )
 
 
-def _restart(policy: TaskRestart | None, *, is_job: bool) -> TaskRestart:
+def _fill_restart(policy: TaskRestart | None, *, is_job: bool) -> TaskRestart:
     policy = policy or TaskRestart()
     return replace(
         policy,
@@ -58,7 +58,7 @@ def _restart(policy: TaskRestart | None, *, is_job: bool) -> TaskRestart:
     )
 
 
-def _policy(policy: UpdatePolicy | None) -> UpdatePolicy:
+def _fill_policy(policy: UpdatePolicy | None) -> UpdatePolicy:
     if policy is None:
         return POLICY
     return replace(policy, Monitor=policy.Monitor or MONITOR_NS)

@@ -31,21 +31,21 @@ MOUNT_TYPES = frozenset({"", "bind", "volume", "tmpfs", "npipe", "cluster", "ima
 RESOLUTION_MODES = frozenset({"", "vip", "dnsrr"})
 
 
-def formed(spec: ServiceSpec, *, name: str) -> ServiceSpec:
-    """The spec as kept; `name` is used when it has none. Raises InvalidArgument."""
+def normalize_spec(spec: ServiceSpec, *, name: str) -> ServiceSpec:
+    """Return the spec in its stored form; `name` is used if it has none. Raises InvalidArgument."""
     return replace(
         spec,
         Name=spec.Name or name,
         Labels=spec.Labels or {},
-        TaskTemplate=_task(spec.TaskTemplate),
-        Mode=_mode(spec.Mode),
-        UpdateConfig=_policy(spec.UpdateConfig, "update", UPDATE_ACTIONS),
-        RollbackConfig=_policy(spec.RollbackConfig, "rollback", ROLLBACK_ACTIONS),
-        EndpointSpec=None if spec.EndpointSpec is None else _endpoint(spec.EndpointSpec),
+        TaskTemplate=_normalize_task(spec.TaskTemplate),
+        Mode=_normalize_mode(spec.Mode),
+        UpdateConfig=_normalize_policy(spec.UpdateConfig, "update", UPDATE_ACTIONS),
+        RollbackConfig=_normalize_policy(spec.RollbackConfig, "rollback", ROLLBACK_ACTIONS),
+        EndpointSpec=None if spec.EndpointSpec is None else _normalize_endpoint(spec.EndpointSpec),
     )
 
 
-def _task(task: TaskSpec) -> TaskSpec:
+def _normalize_task(task: TaskSpec) -> TaskSpec:
     if task.Runtime not in {"", CONTAINER}:
         raise InvalidArgument("unsupported runtime")
     if task.ContainerSpec is None or task.PluginSpec is not None:
@@ -56,11 +56,14 @@ def _task(task: TaskSpec) -> TaskSpec:
     if restart is not None and not restart.Condition:
         restart = replace(restart, Condition="any")
     return replace(
-        task, Runtime=CONTAINER, ContainerSpec=_container(task.ContainerSpec), RestartPolicy=restart
+        task,
+        Runtime=CONTAINER,
+        ContainerSpec=_normalize_container(task.ContainerSpec),
+        RestartPolicy=restart,
     )
 
 
-def _container(container: ServiceContainer) -> ServiceContainer:
+def _normalize_container(container: ServiceContainer) -> ServiceContainer:
     isolation = container.Isolation or "default"
     if isolation.lower() not in {"default", "process", "hyperv"}:
         raise InvalidArgument(f'invalid isolation: "{container.Isolation}"')
@@ -75,7 +78,7 @@ def _container(container: ServiceContainer) -> ServiceContainer:
     return replace(container, Isolation=isolation.lower())
 
 
-def _mode(mode: ServiceMode) -> ServiceMode:
+def _normalize_mode(mode: ServiceMode) -> ServiceMode:
     kinds = (mode.Replicated, mode.Global, mode.ReplicatedJob, mode.GlobalJob)
     if sum(kind is not None for kind in kinds) > 1:
         raise InvalidArgument("must specify only one service mode")
@@ -93,7 +96,9 @@ def _mode(mode: ServiceMode) -> ServiceMode:
     return ServiceMode(Replicated=ReplicatedMode(Replicas=1 if replicas is None else replicas))
 
 
-def _policy(policy: UpdatePolicy | None, word: str, actions: frozenset[str]) -> UpdatePolicy | None:
+def _normalize_policy(
+    policy: UpdatePolicy | None, word: str, actions: frozenset[str]
+) -> UpdatePolicy | None:
     if policy is None:
         return None
     if policy.FailureAction not in actions:
@@ -107,15 +112,15 @@ def _policy(policy: UpdatePolicy | None, word: str, actions: frozenset[str]) -> 
     )
 
 
-def _endpoint(endpoint: EndpointChoice) -> EndpointChoice:
+def _normalize_endpoint(endpoint: EndpointChoice) -> EndpointChoice:
     if endpoint.Mode not in RESOLUTION_MODES:
         raise InvalidArgument(f'invalid resolution mode: "{endpoint.Mode}"')
-    ports = [_port(port) for port in endpoint.Ports or ()]
+    ports = [_normalize_port(port) for port in endpoint.Ports or ()]
     return EndpointChoice(Mode=endpoint.Mode or "vip", Ports=ports or None)
 
 
-def _port(port: PortConfig) -> PortConfig:
-    """An unknown protocol counts as tcp, as with dockerd."""
+def _normalize_port(port: PortConfig) -> PortConfig:
+    """Fill in protocol and mode; an unknown protocol counts as tcp, as with dockerd."""
     protocol, mode = port.Protocol.lower(), port.PublishMode.lower()
     return replace(
         port,

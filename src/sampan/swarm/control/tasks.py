@@ -7,7 +7,7 @@ progress display of `service create` and `update` lives from it.
 from collections.abc import Callable, Sequence
 
 from sampan.swarm.control import views
-from sampan.swarm.control.lookup import begins, find
+from sampan.swarm.control.lookup import find, has_prefix
 from sampan.swarm.control.nodes import BadFilter
 from sampan.swarm.model import Network, Node, Service, Task
 from sampan.swarm.states import TaskState
@@ -42,13 +42,13 @@ class Tasks:
         self._store = store
 
     def list(self, filters: Filters) -> Sequence[TaskView]:
-        """Raises NoSuch for services and nodes that aren't there."""
+        """Return the tasks that pass the filters. Raises NoSuch for unknown services and nodes."""
         filters.check_keys(FILTERS)
         tables = self._store.tables
-        tests = [*_placing(tables, filters), *_stating(tables, filters)]
+        tests = [*_make_identity_tests(tables, filters), *_make_state_tests(tables, filters)]
         return [
             _view(tables, task)
-            for task in sorted(_candidates(tables, filters), key=lambda each: each.id)
+            for task in sorted(_list_candidates(tables, filters), key=lambda each: each.id)
             if all(test(task) for test in tests)
         ]
 
@@ -62,11 +62,11 @@ def _view(tables: Tables, task: Task) -> TaskView:
         for each in task.networks
         if (network := tables.find(Network, each.network_id)) is not None
     }
-    return views.task_view(task, networks)
+    return views.view_task(task, networks)
 
 
-def _candidates(tables: Tables, filters: Filters) -> list[Task]:
-    """No more than needed: a service's tasks, a node's, or all."""
+def _list_candidates(tables: Tables, filters: Filters) -> list[Task]:
+    """Return the tasks of the services or nodes that are filtered on, or all tasks."""
     if "service" in filters:
         services = {find(tables, Service, text).id for text in filters.get("service")}
         return [task for service in services for task in tables.tasks_of(service)]
@@ -76,10 +76,10 @@ def _candidates(tables: Tables, filters: Filters) -> list[Task]:
     return tables.all(Task)
 
 
-def _placing(tables: Tables, filters: Filters) -> list[Test]:
+def _make_identity_tests(tables: Tables, filters: Filters) -> list[Test]:
     tests: list[Test] = [
-        lambda task: begins(filters, "id", task.id),
-        lambda task: begins(filters, "name", task.name),
+        lambda task: has_prefix(filters, "id", task.id),
+        lambda task: has_prefix(filters, "name", task.name),
         lambda task: filters.match_labels(task.service_labels),
     ]
     if "node" in filters:
@@ -88,9 +88,9 @@ def _placing(tables: Tables, filters: Filters) -> list[Test]:
     return tests
 
 
-def _stating(tables: Tables, filters: Filters) -> list[Test]:
+def _make_state_tests(tables: Tables, filters: Filters) -> list[Test]:
     runtimes = set(filters.get("runtime")) or {"container"}
-    tests: list[Test] = [lambda task: _runtime(task) in runtimes]
+    tests: list[Test] = [lambda task: _get_runtime(task) in runtimes]
     if "desired-state" in filters:
         wanted: set[TaskState] = set()
         for value in filters.get("desired-state"):
@@ -103,14 +103,14 @@ def _stating(tables: Tables, filters: Filters) -> list[Test]:
     return tests
 
 
-def _runtime(task: Task) -> str:
+def _get_runtime(task: Task) -> str:
     if task.spec.Runtime:
         return task.spec.Runtime
     return "container" if task.spec.ContainerSpec is not None else "attachment"
 
 
 def is_up_to_date(tables: Tables, task: Task) -> bool:
-    """Whether its service's present spec is the one that it was made of, or asks for the same."""
+    """Return whether the task is what its service's present spec asks for."""
     service = tables.find(Service, task.service_id)
     if service is None:
         return False

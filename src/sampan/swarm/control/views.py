@@ -5,10 +5,9 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from sampan.swarm import ca
-from sampan.swarm.control.lookup import describe_object, index_of, moment
+from sampan.swarm.control.lookup import describe_object, format_moment, view_version
 from sampan.swarm.model import (
     Cluster,
-    Endpoint,
     JobStatus,
     Network,
     Node,
@@ -16,12 +15,13 @@ from sampan.swarm.model import (
     NodeTls,
     ScalingStatus,
     Service,
+    ServiceEndpoint,
     Task,
     TaskStatus,
 )
-from sampan.swarm.orchestrator.scheduled import next_due
-from sampan.swarm.schedules import Schedule
-from sampan.swarm.wishes import schedule_of
+from sampan.swarm.orchestrator.scheduled import find_next_due
+from sampan.swarm.schedules import CronSchedule
+from sampan.swarm.service_labels import find_schedule
 from sampan.wire.networks import IPAMConfig
 from sampan.wire.services import DriverConfig, EndpointChoice, PlatformSpec
 from sampan.wire.swarm_views import (
@@ -50,8 +50,8 @@ from sampan.wire.swarm_views import (
 )
 
 
-def cluster_view(cluster: Cluster) -> ClusterInfo:
-    subject, key = ca.shown(cluster.ca_certificate.encode())
+def view_cluster(cluster: Cluster) -> ClusterInfo:
+    subject, key = ca.describe_root(cluster.ca_certificate.encode())
     hidden = replace(cluster.spec.CAConfig, SigningCACert="", SigningCAKey="")
     return ClusterInfo(
         **describe_object(cluster),
@@ -66,11 +66,11 @@ def cluster_view(cluster: Cluster) -> ClusterInfo:
     )
 
 
-def node_view(node: Node, manager: ManagerStatusView | None) -> NodeView:
+def view_node(node: Node, manager: ManagerStatusView | None) -> NodeView:
     return NodeView(
         **describe_object(node),
         Spec=replace(node.spec, Labels=node.spec.Labels or {}),
-        Description=_description(node.description, node.tls),
+        Description=_view_description(node.description, node.tls),
         Status=NodeStatusView(
             State=node.status.state, Message=node.status.message, Addr=node.status.addr
         ),
@@ -78,7 +78,7 @@ def node_view(node: Node, manager: ManagerStatusView | None) -> NodeView:
     )
 
 
-def _description(description: NodeDescription, tls: NodeTls) -> NodeDescriptionView:
+def _view_description(description: NodeDescription, tls: NodeTls) -> NodeDescriptionView:
     return NodeDescriptionView(
         Hostname=description.hostname,
         Platform=PlatformSpec(Architecture=description.architecture, OS=description.os),
@@ -96,46 +96,46 @@ def _description(description: NodeDescription, tls: NodeTls) -> NodeDescriptionV
     )
 
 
-def service_view(service: Service) -> ServiceView:
+def view_service(service: Service) -> ServiceView:
     status, job = service.update_status, service.job
     return ServiceView(
         **describe_object(service),
         Spec=service.spec,
         PreviousSpec=service.previous_spec,
-        Endpoint=_endpoint(service.endpoint, service.spec.EndpointSpec),
+        Endpoint=_view_endpoint(service.endpoint, service.spec.EndpointSpec),
         UpdateStatus=None
         if status is None
         else UpdateStatusView(
             State=status.state,
-            StartedAt=moment(status.started_ns) if status.started_ns else "",
-            CompletedAt=moment(status.completed_ns) if status.completed_ns else "",
+            StartedAt=format_moment(status.started_ns) if status.started_ns else "",
+            CompletedAt=format_moment(status.completed_ns) if status.completed_ns else "",
             Message=status.message,
         ),
-        JobStatus=None if job is None else _job_view(job, schedule_of(service.spec)),
-        Scaling=_scaling_view(service.scaling) if service.scaling.reason else None,
+        JobStatus=None if job is None else _view_job(job, find_schedule(service.spec)),
+        Scaling=_view_scaling(service.scaling) if service.scaling.reason else None,
     )
 
 
-def _scaling_view(scaling: ScalingStatus) -> ScalingView:
+def _view_scaling(scaling: ScalingStatus) -> ScalingView:
     return ScalingView(
-        ChangedAt=moment(scaling.changed_ns),
+        ChangedAt=format_moment(scaling.changed_ns),
         Before=scaling.before,
         After=scaling.after,
         Reason=scaling.reason,
     )
 
 
-def _job_view(job: JobStatus, schedule: Schedule | None) -> JobStatusView:
-    next_ns = next_due(schedule, job) if schedule else None
+def _view_job(job: JobStatus, schedule: CronSchedule | None) -> JobStatusView:
+    next_ns = find_next_due(schedule, job) if schedule else None
     return JobStatusView(
-        JobIteration=index_of(job.iteration),
-        LastExecution=moment(job.last_execution_ns) if job.last_execution_ns else "",
-        NextExecution=moment(next_ns) if next_ns else "",
-        LastSkipped=moment(job.skipped_ns) if job.skipped_ns else "",
+        JobIteration=view_version(job.iteration),
+        LastExecution=format_moment(job.last_execution_ns) if job.last_execution_ns else "",
+        NextExecution=format_moment(next_ns) if next_ns else "",
+        LastSkipped=format_moment(job.skipped_ns) if job.skipped_ns else "",
     )
 
 
-def _endpoint(endpoint: Endpoint | None, asked: EndpointChoice | None) -> EndpointView:
+def _view_endpoint(endpoint: ServiceEndpoint | None, asked: EndpointChoice | None) -> EndpointView:
     if endpoint is None:
         return EndpointView(Spec=asked or EndpointChoice())
     return EndpointView(
@@ -149,10 +149,10 @@ def _endpoint(endpoint: Endpoint | None, asked: EndpointChoice | None) -> Endpoi
     )
 
 
-def task_view(task: Task, networks: Mapping[str, Network]) -> TaskView:
-    """`networks`: by id, those that the task is in."""
+def view_task(task: Task, networks: Mapping[str, Network]) -> TaskView:
+    """Return a task for the API. `networks` holds the task's networks by id."""
     attachments = [
-        AttachmentView(Network=network_view(network), Addresses=list(each.addresses))
+        AttachmentView(Network=view_attached_network(network), Addresses=list(each.addresses))
         for each in task.networks
         if (network := networks.get(each.network_id)) is not None
     ]
@@ -162,18 +162,18 @@ def task_view(task: Task, networks: Mapping[str, Network]) -> TaskView:
         ServiceID=task.service_id,
         Slot=task.shown_slot,
         NodeID=task.node_id,
-        Status=_task_status(task.status),
+        Status=_view_task_status(task.status),
         DesiredState=task.desired_state.word,
         NetworksAttachments=attachments,
         GenericResources=list(task.generic_resources),
-        JobIteration=None if task.job_iteration is None else index_of(task.job_iteration),
+        JobIteration=None if task.job_iteration is None else view_version(task.job_iteration),
     )
 
 
-def _task_status(status: TaskStatus) -> TaskStatusView:
+def _view_task_status(status: TaskStatus) -> TaskStatusView:
     container = status.container
     return TaskStatusView(
-        Timestamp=moment(status.timestamp_ns) if status.timestamp_ns else "",
+        Timestamp=format_moment(status.timestamp_ns) if status.timestamp_ns else "",
         State=status.state.word,
         Message=status.message,
         Err=status.err,
@@ -186,16 +186,16 @@ def _task_status(status: TaskStatus) -> TaskStatusView:
     )
 
 
-def driver_options(network: Network) -> dict[str, str]:
-    """What was asked for, and the VXLAN id as Docker shows it."""
+def list_driver_options(network: Network) -> dict[str, str]:
+    """Return the requested options, and the VXLAN id as Docker shows it."""
     options = dict(network.options)
     if network.vni:
         options["com.docker.network.driver.overlay.vxlanid_list"] = str(network.vni)
     return options
 
 
-def pools(network: Network) -> list[IPAMConfig]:
-    """What was given; until then what was asked for."""
+def list_pools(network: Network) -> list[IPAMConfig]:
+    """Return the subnets in use, or the requested ones while none is allocated."""
     if not network.subnets:
         return list(network.ipam.Config or ()) if network.ipam is not None else []
     asked = {each.Subnet: each for each in (network.ipam.Config or ())} if network.ipam else {}
@@ -206,8 +206,8 @@ def pools(network: Network) -> list[IPAMConfig]:
     ]
 
 
-def network_view(network: Network) -> SwarmNetworkView:
-    """As a task's attachment shows it."""
+def view_attached_network(network: Network) -> SwarmNetworkView:
+    """Return a network as a task's attachment shows it."""
     return SwarmNetworkView(
         **describe_object(network),
         Spec=SwarmNetworkSpec(
@@ -220,6 +220,6 @@ def network_view(network: Network) -> SwarmNetworkView:
             Ingress=network.ingress,
             Scope="swarm",
         ),
-        DriverState=DriverConfig(Name=network.driver, Options=driver_options(network) or None),
-        IPAMOptions=SwarmIPAM(Driver=DriverConfig(Name="default"), Configs=pools(network)),
+        DriverState=DriverConfig(Name=network.driver, Options=list_driver_options(network) or None),
+        IPAMOptions=SwarmIPAM(Driver=DriverConfig(Name="default"), Configs=list_pools(network)),
     )

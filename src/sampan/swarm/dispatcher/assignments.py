@@ -1,4 +1,4 @@
-"""What a node is to be told: derived from the tables, as a whole or as the difference since.
+"""Derives a node's assignments from the tables, as a whole or as changes since the last ones.
 
 A node gets every task that is placed on it, for as long as the store has the task: ended ones too,
 since their containers stay until they are reaped. It gets only the secrets, configs and registry
@@ -25,7 +25,7 @@ _ORPHANED = TaskStatus(state=TaskState.ORPHANED)
 
 
 class Assignments:
-    """Of one session: remembers what it has told."""
+    """Remembers what one session has sent to its node."""
 
     def __init__(self, node_id: str, tables: Tables, networks: NetworkStates) -> None:
         self._node_id = node_id
@@ -37,11 +37,12 @@ class Assignments:
         self._credentials: dict[str, str] = {}
         self._networks: NodeNetworks | None = None
 
-    def complete(self) -> Assigned:
-        tasks = self._placed()
-        self._tasks = {task.id: _shape(task) for task in tasks}
-        self._secrets, self._configs, self._credentials = self._needed(tasks)
-        self._networks = self._node_networks()
+    def take_all(self) -> Assigned:
+        """Return the node's complete assignment, and remember it as sent."""
+        tasks = self._list_placed()
+        self._tasks = {task.id: _strip_status(task) for task in tasks}
+        self._secrets, self._configs, self._credentials = self._collect_dependencies(tasks)
+        self._networks = self._compute_networks()
         return Assigned(
             revision=self._tables.revision,
             complete=True,
@@ -49,23 +50,23 @@ class Assignments:
             secrets=tuple(self._secrets.values()),
             configs=tuple(self._configs.values()),
             credentials=self._credentials,
-            log_driver=self._log_driver(),
+            log_driver=self._get_log_driver(),
             tasks=tuple(tasks),
         )
 
-    def changes(self) -> Assigned | None:
-        """None: nothing that concerns the node."""
-        placed = self._placed()
-        shapes = {task.id: _shape(task) for task in placed}
-        secrets, configs, credentials = self._needed(placed)
-        networks = self._node_networks()
+    def take_changes(self) -> Assigned | None:
+        """Return the changes since the last assignment, or None; remember them as sent."""
+        placed = self._list_placed()
+        shapes = {task.id: _strip_status(task) for task in placed}
+        secrets, configs, credentials = self._collect_dependencies(placed)
+        networks = self._compute_networks()
         found = Assigned(
             revision=self._tables.revision,
             networks=networks if networks != self._networks else None,
-            secrets=tuple(_new(secrets, self._secrets)),
-            configs=tuple(_new(configs, self._configs)),
+            secrets=tuple(_list_changed(secrets, self._secrets)),
+            configs=tuple(_list_changed(configs, self._configs)),
             credentials=dict(credentials.items() - self._credentials.items()),
-            log_driver=self._log_driver(),
+            log_driver=self._get_log_driver(),
             tasks=tuple(task for task in placed if shapes[task.id] != self._tasks.get(task.id)),
             removed_tasks=tuple(self._tasks.keys() - shapes.keys()),
             removed_secrets=tuple(self._secrets.keys() - secrets.keys()),
@@ -76,11 +77,11 @@ class Assignments:
         nothing = Assigned(revision=found.revision, log_driver=found.log_driver)
         return None if found == nothing else found
 
-    def _placed(self) -> list[Task]:
+    def _list_placed(self) -> list[Task]:
         on_node = self._tables.tasks_on(self._node_id)
         return [task for task in on_node if task.status.state >= TaskState.ASSIGNED]
 
-    def _needed(
+    def _collect_dependencies(
         self, tasks: list[Task]
     ) -> tuple[dict[str, Secret], dict[str, Config], dict[str, str]]:
         secrets: dict[str, Secret] = {}
@@ -93,36 +94,36 @@ class Assignments:
                 continue
             for secret in container.Secrets or ():
                 if (kept := self._tables.find(Secret, secret.SecretID)) is not None:
-                    secrets[kept.id] = _present(kept)
+                    secrets[kept.id] = _strip_history(kept)
             for config in container.Configs or ():
                 if (text := self._tables.find(Config, config.ConfigID)) is not None:
-                    configs[text.id] = _present(text)
+                    configs[text.id] = _strip_history(text)
             service = self._tables.find(Service, task.service_id)
             if service is not None and service.registry_auth:
                 credentials[service.id] = service.registry_auth
         return secrets, configs, credentials
 
-    def _node_networks(self) -> NodeNetworks:
+    def _compute_networks(self) -> NodeNetworks:
         cluster = self._tables.cluster
         port = cluster.data_path_port if cluster else NodeNetworks().data_path_port
         return self._states.everything(self._node_id, data_path_port=port)
 
-    def _log_driver(self) -> DriverConfig | None:
+    def _get_log_driver(self) -> DriverConfig | None:
         cluster = self._tables.cluster
         return cluster.spec.TaskDefaults.LogDriver if cluster else None
 
 
-def _shape(task: Task) -> Task:
-    """The task without what its own node reports: equal means nothing to tell."""
+def _strip_status(task: Task) -> Task:
+    """Return the task without what its own node reports, for comparisons."""
     orphaned = task.status.state == TaskState.ORPHANED
     status = _ORPHANED if orphaned else _UNSEEN
     return msgspec.structs.replace(task, version=0, updated_ns=0, status=status)
 
 
-def _present(item: Item) -> Item:
-    """Without what it held before, which no node needs; nor its version: labels change, too."""
+def _strip_history(item: Item) -> Item:
+    """Return a secret or config without earlier editions and version, which nodes don't need."""
     return msgspec.structs.replace(item, earlier=(), version=0, updated_ns=0)
 
 
-def _new(now: dict[str, Item], before: dict[str, Item]) -> list[Item]:
+def _list_changed(now: dict[str, Item], before: dict[str, Item]) -> list[Item]:
     return [each for key, each in now.items() if before.get(key) != each]

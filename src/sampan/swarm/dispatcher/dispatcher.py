@@ -21,14 +21,14 @@ from sampan.lib.clock import NANOS, Clock
 from sampan.lib.log import fields
 from sampan.lib.tasks import tasks_beside
 from sampan.swarm.dispatcher.assignments import Assignments
+from sampan.swarm.dispatcher.barriers import Barriers, OtherNodes
 from sampan.swarm.dispatcher.registration import Registrar
-from sampan.swarm.dispatcher.reporting import ReportWriter
-from sampan.swarm.dispatcher.sessions import NoSuchSession, Session
-from sampan.swarm.dispatcher.settling import OtherNodes, Settling
-from sampan.swarm.messages import Down, Goodbye, Hello, Managers, Myself, Report
+from sampan.swarm.dispatcher.report_writer import ReportWriter
+from sampan.swarm.dispatcher.sessions import NodeSession, NoSuchSession
+from sampan.swarm.messages import Down, Goodbye, Hello, ManagerAddresses, Myself, TaskReport
 from sampan.swarm.model import Node, NodeDescription, NodeStatus, Task, Volume
 from sampan.swarm.networkmap import NetworkStates
-from sampan.swarm.store.interface import Action, Commit, Event, ObjectMissing, Store
+from sampan.swarm.store.interface import ObjectMissing, Store, StoreAction, StoreCommit, StoreEvent
 from sampan.swarm.store.tables import Tables
 
 log = logging.getLogger(__name__)
@@ -41,8 +41,8 @@ FAREWELL_S = 1.0
 SILENT_STORE_S = 5  # then nodes are sent to other managers
 
 
-class Dispatcher:
-    """`others`: the other managers, for their nodes."""
+class NodeDispatcher:
+    """Serves the sessions of nodes on one manager. `others` lists the other managers."""
 
     def __init__(
         self,
@@ -56,12 +56,12 @@ class Dispatcher:
         self._is_store_silent = is_store_silent
         self._registrar = Registrar(store, clock)
         self._reports = ReportWriter(store, clock)
-        self._sessions: dict[str, Session] = {}  # by node id
+        self._sessions: dict[str, NodeSession] = {}  # by node id
         self._networks: NetworkStates | None = None
         self._following = asyncio.Event()
         self._closing = False
         self._followed = 0  # the revision up to which sessions know whether they are concerned
-        self.settling = Settling(
+        self.settling = Barriers(
             sessions=lambda: list(self._sessions.values()),
             followed=lambda: self._followed,
             others=others,
@@ -71,7 +71,9 @@ class Dispatcher:
     # --- for the manager --------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Until it is cancelled, or the store closes."""
+        """Follow the store, write reports and expire sessions, until cancelled or the store
+        closes.
+        """
         async with tasks_beside() as group:
             group.create_task(self._reports.run())
             group.create_task(self._expire())
@@ -79,7 +81,7 @@ class Dispatcher:
             await self._follow()
 
     async def close(self) -> None:
-        """No more sessions; those that there are end with a goodbye."""
+        """Refuse new sessions, and end the open ones with a goodbye."""
         self._closing = True
         await self._dismiss()
 
@@ -107,26 +109,28 @@ class Dispatcher:
             session.end()
 
     async def claims(self) -> dict[str, int]:
-        """The nodes that are in session here, with the marks of the sessions."""
+        """Return the nodes that have a session here, each with its session's `since_ns`."""
         return {
             node_id: session.since_ns
             for node_id, session in self._sessions.items()
             if not session.ended
         }
 
-    def find_session(self, node_id: str) -> Session | None:
+    def find_session(self, node_id: str) -> NodeSession | None:
         session = self._sessions.get(node_id)
         return None if session is None or session.ended else session
 
     # --- for nodes --------------------------------------------------------------------------------
 
     async def session(self, node_id: str, hello: Hello, addr: str) -> AsyncGenerator[Down, None]:
-        """Everything that the node is told. Raises Unavailable, ObjectMissing (a stranger)."""
+        """Register the node and stream its messages. Raises Unavailable, ObjectMissing (no
+        member).
+        """
         session = await self._open(node_id, hello, addr)
         node = self._store.tables.find(Node, node_id)
         if node is None:
             raise ObjectMissing("node", node_id)
-        stream = session.stream(Myself(node=node), self._managers())
+        stream = session.stream(Myself(node=node), self._list_managers())
         try:
             async for message in stream:
                 yield message
@@ -135,37 +139,40 @@ class Dispatcher:
             session.end()
 
     async def beat(self, node_id: str, session_id: str) -> int:
-        """Nanoseconds until the next one. Raises NoSuchSession."""
+        """Extend a session; return the nanoseconds until the next heartbeat. Raises
+        NoSuchSession.
+        """
         session = self._get(node_id, session_id)
         session.period_ns = get_period_ns(self._store.tables)
         session.touch()
         return session.period_ns
 
-    async def report(self, node_id: str, session_id: str, reports: Sequence[Report]) -> None:
-        """Durable when it returns. Raises NoSuchSession, NoQuorum."""
+    async def report(self, node_id: str, session_id: str, reports: Sequence[TaskReport]) -> None:
+        """Store a node's task statuses durably. Raises NoSuchSession, NoQuorum."""
         self._get(node_id, session_id)
         await self._reports.write(node_id, reports)
 
     def passed(self, node_id: str, session_id: str, number: int) -> None:
-        """The node has carried out what it was told before that barrier. Raises NoSuchSession."""
+        """Note that the node has carried out all messages before a barrier. Raises
+        NoSuchSession.
+        """
         self._get(node_id, session_id).pass_barrier(number)
 
     async def settled(self, node_id: str, session_id: str, revision: int) -> None:
-        """Returns when no node leads to what was withdrawn at this revision. Raises
-        NoSuchSession."""
+        """Wait until no node routes to tasks withdrawn at this revision. Raises NoSuchSession."""
         self._get(node_id, session_id)
-        await self.settling.everywhere(revision)
+        await self.settling.settle_everywhere(revision)
 
     # --- inside -----------------------------------------------------------------------------------
 
-    async def _open(self, node_id: str, hello: Hello, addr: str) -> Session:
+    async def _open(self, node_id: str, hello: Hello, addr: str) -> NodeSession:
         await self._following.wait()
         if self._closing:
             raise Unavailable("the manager stops")
         await self._reach(hello.revision)
-        since_ns = await self._registrar.arrived(node_id, hello, addr)
+        since_ns = await self._registrar.mark_ready(node_id, hello, addr)
         assert self._networks is not None
-        session = Session(
+        session = NodeSession(
             identifier=secrets.token_hex(12),
             node_id=node_id,
             since_ns=since_ns,
@@ -181,21 +188,23 @@ class Dispatcher:
         return session
 
     async def _reach(self, revision: int) -> None:
-        """What the node knows already must not be taken back by a replica that lags."""
+        """Wait, at most CATCH_UP_S, until the replica has the revision that the node knows
+        already.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(CATCH_UP_S):
                 while self._store.tables.revision < revision:
                     await self._clock.sleep(POLL_NS)
 
-    def _get(self, node_id: str, session_id: str) -> Session:
+    def _get(self, node_id: str, session_id: str) -> NodeSession:
         session = self.find_session(node_id)
         if session is None or session.id != session_id:
             raise NoSuchSession
         return session
 
-    def _managers(self) -> Managers:
+    def _list_managers(self) -> ManagerAddresses:
         nodes = self._store.tables.all(Node)
-        return Managers(
+        return ManagerAddresses(
             addresses=tuple(sorted(node.manager.addr for node in nodes if node.manager is not None))
         )
 
@@ -205,47 +214,47 @@ class Dispatcher:
         with self._store.watch() as commits:
             self._networks = NetworkStates(self._store.tables)
             self._followed = self._store.tables.revision
-            told = self._managers()
+            told = self._list_managers()
             self._following.set()
             async for commit in commits:
                 self._spread(commit)
                 self._followed = commit.revision
-                if commit.touches(Node) and (now := self._managers()) != told:
+                if commit.touches(Node) and (now := self._list_managers()) != told:
                     told = now
                     for session in self._sessions.values():
                         session.send(told)
 
-    def _spread(self, commit: Commit) -> None:
+    def _spread(self, commit: StoreCommit) -> None:
         """Wake the sessions that a commit may concern."""
         assert self._networks is not None
         everybody = bool(self._networks.follow(commit))
         for event in commit.events:
             item = event.item
             if isinstance(item, Task):
-                self._outdated(item.node_id)
+                self._wake_session(item.node_id)
             elif isinstance(item, Node):
-                self._on_node(event, item)
+                self._note_node(event, item)
             elif not isinstance(item, Volume):
                 everybody = True
         if everybody:
             for session in self._sessions.values():
                 session.outdated()
 
-    def _outdated(self, node_id: str) -> None:
+    def _wake_session(self, node_id: str) -> None:
         if (session := self._sessions.get(node_id)) is not None:
             session.outdated()
 
-    def _on_node(self, event: Event, node: Node) -> None:
+    def _note_node(self, event: StoreEvent, node: Node) -> None:
         session = self._sessions.get(node.id)
         if session is None:
             return
-        gone = event.action is Action.REMOVED
+        gone = event.action is StoreAction.REMOVED
         if gone or node.status.since_ns > session.since_ns:
             # removed, in session elsewhere, or declared down by a leader that couldn't ask us:
             # a node that is there registers anew
             session.end()
             del self._sessions[node.id]
-        elif event.old is None or _told_of(node) != _told_of(event.old):
+        elif event.old is None or _strip_session_data(node) != _strip_session_data(event.old):
             session.send(Myself(node=node))
             session.outdated()
 
@@ -259,10 +268,10 @@ class Dispatcher:
                 if session.expires_ns <= now_ns:
                     await self._give_up(session)
 
-    async def _give_up(self, session: Session) -> None:
+    async def _give_up(self, session: NodeSession) -> None:
         session.end()
         try:
-            await self._registrar.lost(session.node_id, session.since_ns)
+            await self._registrar.mark_down(session.node_id, session.since_ns)
         except SampanError as error:  # no quorum: next time
             log.warning(fields("dispatcher.not_marked", node=session.node_id, why=error.message))
             return
@@ -271,8 +280,8 @@ class Dispatcher:
         log.warning(fields("dispatcher.heartbeat_failure", node=session.node_id))
 
 
-def _told_of(item: object) -> object:
-    """A node without what its own sessions write."""
+def _strip_session_data(item: object) -> object:
+    """Return the node without the fields that its own sessions write."""
     assert isinstance(item, Node)
     return msgspec.structs.replace(
         item, version=0, updated_ns=0, status=NodeStatus(), description=NodeDescription()

@@ -30,12 +30,14 @@ class Claimant(Protocol):
     """A manager that may have nodes in session."""
 
     async def claims(self) -> Mapping[str, int]:
-        """Node id -> mark of the session. Raises Unavailable."""
+        """Return the nodes in session there, with their sessions' `since_ns`. Raises
+        Unavailable.
+        """
         ...
 
 
 class Liveness:
-    """Runs on the leader. `claimants`: all managers, this one included."""
+    """Declares nodes without a session down. `claimants` lists all managers, this one included."""
 
     def __init__(
         self, store: Store, clock: Clock, claimants: Callable[[], Sequence[Claimant]]
@@ -53,7 +55,7 @@ class Liveness:
             await self._clock.sleep(period_ns)
 
     async def _look(self, period_ns: int) -> None:
-        claims = await self._all_claims(period_ns)
+        claims = await self._collect_claims(period_ns)
         now_ns = self._clock.now_ns()
         ready = [
             node
@@ -70,16 +72,16 @@ class Liveness:
             if now_ns - self._seen_ns[node.id] > MISSED * period_ns + GRACE_NS:
                 await self._give_up(node)
 
-    async def _all_claims(self, period_ns: int) -> dict[str, set[int]]:
+    async def _collect_claims(self, period_ns: int) -> dict[str, set[int]]:
         found: dict[str, set[int]] = {}
-        asked = [self._claims_of(each, period_ns) for each in self._claimants()]
+        asked = [self._ask_claims(each, period_ns) for each in self._claimants()]
         for claims in await asyncio.gather(*asked):
             for node_id, since_ns in claims.items():
                 found.setdefault(node_id, set()).add(since_ns)
         return found
 
-    async def _claims_of(self, claimant: Claimant, period_ns: int) -> Mapping[str, int]:
-        """Nothing from one that doesn't answer."""
+    async def _ask_claims(self, claimant: Claimant, period_ns: int) -> Mapping[str, int]:
+        """Return a manager's claims; none if it doesn't answer within the period."""
         try:
             async with asyncio.timeout(period_ns / NANOS):
                 return await claimant.claims()
@@ -89,7 +91,7 @@ class Liveness:
 
     async def _give_up(self, node: Node) -> None:
         try:
-            await self._registrar.lost(node.id, node.status.since_ns)
+            await self._registrar.mark_down(node.id, node.status.since_ns)
         except SampanError as error:
             log.warning(fields("liveness.not_marked", node=node.id, why=error.message))
         else:

@@ -20,12 +20,12 @@ import msgspec
 from sampan.errors import Internal, NotFound, SampanError, Unavailable
 from sampan.lib.log import fields
 from sampan.swarm.concurrency import cancel_all
-from sampan.swarm.dispatcher.sessions import Session
+from sampan.swarm.dispatcher.sessions import NodeSession
 from sampan.swarm.log_order import merge_by_time
 from sampan.swarm.messages import LogLine, LogLines, LogOptions, LogsUnwanted, LogsWanted
 from sampan.swarm.model import Task
 from sampan.swarm.states import TaskState
-from sampan.swarm.store.interface import Commit, Store
+from sampan.swarm.store.interface import Store, StoreCommit
 
 log = logging.getLogger(__name__)
 
@@ -42,7 +42,7 @@ class IncompleteLogs(Internal):
 
 
 class NodeNotHere(NotFound):
-    """Not in session with this manager."""
+    """The node has no session with this manager."""
 
     def __init__(self, node_id: str) -> None:
         super().__init__(f"node {node_id} is not available")
@@ -54,14 +54,14 @@ class NodeLogs(Protocol):
     def read(
         self, node_id: str, tasks: Sequence[str], options: LogOptions
     ) -> AsyncGenerator[LogLines, None]:
-        """Raises NodeNotHere before anything else."""
+        """Stream the logs of a node's tasks. Raises NodeNotHere if it has no session there."""
         ...
 
 
 class LogBroker:
     """The subscriptions of this manager's own sessions."""
 
-    def __init__(self, sessions: Callable[[str], Session | None]) -> None:
+    def __init__(self, sessions: Callable[[str], NodeSession | None]) -> None:
         self._sessions = sessions
         self._queues: dict[str, asyncio.Queue[LogLines]] = {}
 
@@ -77,7 +77,7 @@ class LogBroker:
         session.send(LogsWanted(subscription=name, tasks=tuple(tasks), options=options))
         try:
             while True:
-                batch = await _next(queue, session)
+                batch = await _wait_for_batch(queue, session)
                 own = tuple(line for line in batch.lines if line.task_id in asked)
                 yield msgspec.structs.replace(batch, lines=own)  # a node speaks for itself alone
                 if batch.ended:
@@ -89,7 +89,9 @@ class LogBroker:
             session.send(LogsUnwanted(subscription=name))
 
     async def take(self, batch: LogLines) -> bool:
-        """From a node. False: nobody reads it (any more). Waits while its reader is behind."""
+        """Hand a node's batch to its reader, waiting while that lags; return False if it is
+        gone.
+        """
         queue = self._queues.get(batch.subscription)
         if queue is None:
             return False
@@ -97,7 +99,7 @@ class LogBroker:
         return self._queues.get(batch.subscription) is queue
 
 
-async def _next(queue: "asyncio.Queue[LogLines]", session: Session) -> LogLines:
+async def _wait_for_batch(queue: "asyncio.Queue[LogLines]", session: NodeSession) -> LogLines:
     while True:
         try:
             async with asyncio.timeout(LOOK_S):
@@ -108,7 +110,7 @@ async def _next(queue: "asyncio.Queue[LogLines]", session: Session) -> LogLines:
 
 
 class TaskLogs:
-    """`brokers`: this manager's first, then the others'."""
+    """Reads logs from all nodes. `brokers` lists this manager first, then the others."""
 
     def __init__(self, store: Store, brokers: Callable[[], Sequence[NodeLogs]]) -> None:
         self._store = store
@@ -121,12 +123,12 @@ class TaskLogs:
         *,
         later: Callable[[Task], bool] = lambda _: False,
     ) -> AsyncGenerator[Sequence[LogLine], None]:
-        """Lines in the order of their times. Raises IncompleteLogs at the end.
+        """Stream the tasks' lines in the order of their times. Raises IncompleteLogs at the end.
 
         With `follow` they come as they are sent, only those of one task are in order, it never ends
         by itself, and tasks of which `later` is true join in.
         """
-        reading = _Reading(self._brokers, options)
+        reading = _LogReader(self._brokers, options)
         try:
             with ExitStack() as stack:
                 reading.begin(tasks)
@@ -142,12 +144,12 @@ class TaskLogs:
 
 
 class _Queue(asyncio.Queue[LogLines | None]):
-    """Batches on their way. `writers` are to put None as their last word."""
+    """Batches on their way to the reader. Each of its `writers` puts None at its end."""
 
     writers = 0
 
 
-class _Reading:
+class _LogReader:
     """One call of `TaskLogs.read`."""
 
     def __init__(self, brokers: Callable[[], Sequence[NodeLogs]], options: LogOptions) -> None:
@@ -171,7 +173,9 @@ class _Reading:
                 self._apart.append(queue := _Queue(QUEUED))
             self._spawn(self._forward(node_id, identifiers, queue), queue)
 
-    def add_later(self, commits: AsyncIterator[Commit], select: Callable[[Task], bool]) -> None:
+    def add_later(
+        self, commits: AsyncIterator[StoreCommit], select: Callable[[Task], bool]
+    ) -> None:
         self._spawn(self._watch(commits, select), self._queue)
 
     def lines(self) -> AsyncGenerator[Sequence[LogLine], None]:
@@ -198,7 +202,9 @@ class _Reading:
         self._works.add(task)
         task.add_done_callback(self._works.discard)
 
-    async def _watch(self, commits: AsyncIterator[Commit], select: Callable[[Task], bool]) -> None:
+    async def _watch(
+        self, commits: AsyncIterator[StoreCommit], select: Callable[[Task], bool]
+    ) -> None:
         async for commit in commits:
             items = [event.item for event in commit.events]
             self.begin([item for item in items if isinstance(item, Task) and select(item)])
@@ -206,7 +212,7 @@ class _Reading:
 
     async def _forward(self, node_id: str, tasks: Sequence[str], queue: _Queue) -> None:
         try:
-            await self._from_any(node_id, tasks, queue)
+            await self._forward_from_any(node_id, tasks, queue)
         except SampanError as error:
             self.reasons.append(error.message)
         except Exception:
@@ -214,7 +220,7 @@ class _Reading:
             self.reasons.append(f"node {node_id} failed")
         await queue.put(None)
 
-    async def _from_any(self, node_id: str, tasks: Sequence[str], queue: _Queue) -> None:
+    async def _forward_from_any(self, node_id: str, tasks: Sequence[str], queue: _Queue) -> None:
         """Forward a node's logs from the manager that has its session; skip dead managers."""
         for broker in self._brokers():
             has_begun = False
@@ -234,5 +240,5 @@ class _Reading:
 
 
 def _has_log(task: Task) -> bool:
-    """Its container has been started, or is about to be."""
+    """Return whether the task's container has been started, or is about to be."""
     return bool(task.node_id) and task.status.state >= TaskState.STARTING

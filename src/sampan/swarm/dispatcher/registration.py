@@ -22,8 +22,8 @@ class Registrar:
         self._store = store
         self._clock = clock
 
-    async def arrived(self, node_id: str, hello: Hello, addr: str) -> int:
-        """The node is ready; the mark of its session. Raises ObjectMissing for a stranger."""
+    async def mark_ready(self, node_id: str, hello: Hello, addr: str) -> int:
+        """Store the node as ready; return its session's `since_ns`. Raises ObjectMissing."""
         since_ns = self._clock.now_ns()
 
         def change(node: Node) -> Node:
@@ -41,8 +41,8 @@ class Registrar:
         await update_node(self._store, node_id, change)
         return since_ns
 
-    async def lost(self, node_id: str, since_ns: int) -> None:
-        """No sign of life, if it is still in the session marked so. A removed node is fine."""
+    async def mark_down(self, node_id: str, since_ns: int) -> None:
+        """Store the node as down, unless it has a newer session than `since_ns` or was removed."""
 
         def change(node: Node) -> Node:
             status = node.status

@@ -12,10 +12,10 @@ import msgspec
 from aiohttp import web
 
 from sampan.lib.clock import NANOS
-from sampan.swarm.dispatcher.dispatcher import Dispatcher
+from sampan.swarm.dispatcher.barriers import PATIENCE_NS
+from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
 from sampan.swarm.dispatcher.logs import LogBroker, NodeNotHere
-from sampan.swarm.dispatcher.settling import PATIENCE_NS
-from sampan.swarm.messages import Hello, LogLines, LogOptions, Report
+from sampan.swarm.messages import Hello, LogLines, LogOptions, TaskReport
 from sampan.swarm.peer.client import PeerClient
 from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.peer.server import MANAGERS, MEMBERS, PeerCall, PeerRoute
@@ -30,7 +30,7 @@ class Beat(msgspec.Struct, frozen=True):
 
 class Reported(msgspec.Struct, frozen=True):
     session: str
-    reports: tuple[Report, ...]
+    reports: tuple[TaskReport, ...]
 
 
 class Passed(msgspec.Struct, frozen=True):
@@ -63,7 +63,7 @@ CLAIMS = PeerMethod("/dispatcher/claims", NoneType, dict[str, int], MANAGERS)
 SETTLE = PeerMethod("/dispatcher/settle", int, NoneType, MANAGERS, PATIENCE_NS / NANOS)
 
 
-def make_dispatcher_routes(dispatcher: Dispatcher, broker: LogBroker) -> list[PeerRoute]:
+def make_dispatcher_routes(dispatcher: NodeDispatcher, broker: LogBroker) -> list[PeerRoute]:
     async def serve_session(call: PeerCall) -> web.StreamResponse:
         hello = await call.body(Hello)
         async with aclosing(dispatcher.session(call.node_id, hello, call.remote_address)) as told:
@@ -95,8 +95,7 @@ async def _encode_lines(values: AsyncIterator[object]) -> AsyncIterator[bytes]:
 
 
 class OtherManager:
-    """Another manager's dispatcher: a liveness.Claimant, a logs.NodeLogs and a
-    settling.OtherNodes."""
+    """Another manager's dispatcher, asked for its sessions, logs and barriers."""
 
     def __init__(self, client: PeerClient, address: str) -> None:
         self._client = client

@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator
 from sampan.errors import NotFound
 from sampan.lib.clock import NANOS, Clock
 from sampan.swarm.dispatcher.assignments import Assignments
-from sampan.swarm.messages import Alive, Barrier, Down, Goodbye, Managers, Myself, Welcome
+from sampan.swarm.messages import Alive, Barrier, Down, Goodbye, ManagerAddresses, Myself, Welcome
 
 GATHER_NS = NANOS // 50  # changes that come together are told together
 MISSED = 3  # heartbeats
@@ -26,7 +26,7 @@ class NoSuchSession(NotFound):
         super().__init__("node session is invalid")
 
 
-class Session:
+class NodeSession:
     def __init__(
         self,
         *,
@@ -59,7 +59,7 @@ class Session:
         return self._ended
 
     def touch(self) -> None:
-        """A sign of life."""
+        """Extend the session by three heartbeat periods."""
         self.expires_ns = self._clock.now_ns() + MISSED * self.period_ns
 
     def send(self, message: Down) -> None:
@@ -67,12 +67,12 @@ class Session:
         self._wake.set()
 
     def outdated(self) -> None:
-        """Something that may concern the node has changed."""
+        """Note that the node's assignments may have changed."""
         self._stale = True
         self._wake.set()
 
     def ask_barrier(self) -> int:
-        """The node is asked to say when it has carried out all that concerns it by now."""
+        """Queue a barrier behind all that concerns the node by now, and return its number."""
         if self._answers and self._barriers == self._sent:
             self._barriers += 1
             self._wake.set()
@@ -82,22 +82,24 @@ class Session:
         self._passed = max(self._passed, number)
 
     def has_passed(self, number: int) -> bool:
-        """A node that is gone, or of a kind that can't say, isn't waited for."""
+        """Return whether the node passed the barrier; true if it is gone or can't answer
+        barriers.
+        """
         return self._ended or self._passed >= number
 
     def end(self) -> None:
         self._ended = True
         self._wake.set()
 
-    async def stream(self, node: Myself, managers: Managers) -> AsyncGenerator[Down, None]:
-        """Once for each session."""
+    async def stream(self, node: Myself, managers: ManagerAddresses) -> AsyncGenerator[Down, None]:
+        """Yield the session's messages until it ends. Call it once."""
         try:
             yield Welcome(session=self.id, period_ns=self.period_ns)
             yield node
             yield managers
-            yield self._assignments.complete()
+            yield self._assignments.take_all()
             while not self._ended:
-                await self._until_news()
+                await self._wait_for_news()
                 while self._queue:
                     message = self._queue.popleft()
                     yield message
@@ -107,7 +109,7 @@ class Session:
                 if self._stale and not self._ended:
                     await self._clock.sleep(GATHER_NS)
                     self._stale = False
-                    changes = self._assignments.changes()
+                    changes = self._assignments.take_changes()
                 # who asks while these go out may mean newer ones, and gets a barrier behind those
                 before, self._sent = self._sent, self._barriers
                 if changes is not None:
@@ -118,8 +120,8 @@ class Session:
             self._ended = True
             self.gone.set()
 
-    async def _until_news(self) -> None:
-        """Something is said in any case: silence means a dead connection."""
+    async def _wait_for_news(self) -> None:
+        """Wait for something to send; queue a keepalive if nothing comes in time."""
         asked = self._barriers > self._sent
         if not (self._queue or self._stale or asked or self._ended):
             self._wake.clear()

@@ -20,7 +20,7 @@ from sampan.lib.atomicfile import fsync_dir
 from sampan.lib.log import fields
 from sampan.lib.needs import ETCD_RESTORE
 from sampan.lib.workers import Workers
-from sampan.swarm.etcd.client import EtcdClient, decoded
+from sampan.swarm.etcd.client import EtcdClient, decode_base64
 from sampan.swarm.etcd.process import MemberSettings
 
 log = logging.getLogger(__name__)
@@ -39,7 +39,7 @@ class Backups:
         self._workers = workers
 
     async def run(self) -> None:
-        """Take one now and then, until cancelled."""
+        """Take a snapshot soon and then hourly, until cancelled."""
         await asyncio.sleep(SOON_S)
         while True:
             try:
@@ -50,7 +50,9 @@ class Backups:
             await asyncio.sleep(PERIOD_S)
 
     async def take(self) -> Path:
-        """Raises EtcdSilent, DataLoss, OSError."""
+        """Save and verify a snapshot, remove old ones, and return its path. Raises EtcdSilent,
+        DataLoss, OSError.
+        """
         self._folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         name = datetime.now(UTC).strftime("%Y%m%dT%H%M%S.%fZ.snap")
         partial = self._folder / f".{name}"
@@ -67,18 +69,18 @@ class Backups:
         with os.fdopen(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600), "wb") as out:
             async with self._client.stream("/v3/maintenance/snapshot", {}) as parts:
                 async for part in parts:
-                    await self._workers.run(out.write, decoded(part.get("blob", "")))
+                    await self._workers.run(out.write, decode_base64(part.get("blob", "")))
             out.flush()
             await self._workers.run(os.fsync, out.fileno())
 
     def _prune(self) -> None:
         fsync_dir(self._folder)
-        for old in found(self._folder)[:-KEPT]:
+        for old in list_snapshots(self._folder)[:-KEPT]:
             old.unlink(missing_ok=True)
 
 
-def found(folder: Path) -> list[Path]:
-    """Whole ones, oldest first."""
+def list_snapshots(folder: Path) -> list[Path]:
+    """Return the complete snapshots, oldest first."""
     return sorted(path for path in folder.glob("*.snap") if not path.name.startswith("."))
 
 
@@ -94,11 +96,11 @@ def _check(path: Path) -> None:
 
 
 async def restore(folder: Path, settings: MemberSettings) -> Path:
-    """From the newest snapshot; `settings.data_dir` must not exist. Returns which one it was.
+    """Create `settings.data_dir`, which must not exist, from the newest snapshot; return that.
 
     Raises NotFound, Unsupported, Internal.
     """
-    snapshots = found(folder)
+    snapshots = list_snapshots(folder)
     program = ETCD_RESTORE.find()
     if not snapshots:
         raise NotFound("there is no backup of the swarm's store to restore")

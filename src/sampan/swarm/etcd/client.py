@@ -44,44 +44,46 @@ class EtcdSilent(Unavailable):
 
 
 class EtcdRefused(Internal):
-    """`code` is gRPC's."""
+    """etcd refused a call; `code` is gRPC's status."""
 
     def __init__(self, code: int, why: str) -> None:
         super().__init__(why)
         self.code = code
 
 
-def encoded(data: bytes | str) -> str:
+def encode_base64(data: bytes | str) -> str:
     return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
 
 
-def decoded(text: str) -> bytes:
+def decode_base64(text: str) -> bytes:
     return base64.b64decode(text)
 
 
 def read_value(found: Answer) -> str:
     """Return the value of the first key in the answer to a range request, or ""."""
-    return next((decoded(value["value"]).decode() for value in found.get("kvs", [])), "")
+    return next((decode_base64(value["value"]).decode() for value in found.get("kvs", [])), "")
 
 
-def range_end(prefix: str) -> str:
-    """The first key behind all that begin with `prefix` (whose last character isn't 0xff)."""
+def find_range_end(prefix: str) -> str:
+    """Return the first key after all that begin with `prefix` (which doesn't end in 0xff)."""
     return prefix[:-1] + chr(ord(prefix[-1]) + 1)
 
 
 @dataclass(slots=True)
 class Login:
-    """`password` raises OSError where it can't be read. `token`: "" for none."""
+    """A user's token for an etcd with authentication; "" until the first log-in. etcd forgets
+    tokens. `password` is called for each log-in, so a new one counts at once; it raises OSError.
+    """
 
     user: str
     password: Callable[[], str]
     token: str = ""
 
-    def question(self) -> dict[str, str]:
+    def make_request(self) -> dict[str, str]:
         return {"name": self.user, "password": self.password()}
 
-    def forgets(self, code: int, why: str) -> bool:
-        """Whether that refusal means that the token doesn't count any more."""
+    def drop_stale_token(self, code: int, why: str) -> bool:
+        """Drop the token if this refusal says that it has expired; return whether it did."""
         stale = code == UNAUTHENTICATED or (
             code == INVALID_ARGUMENT and ("auth store is old" in why or "user name is empty" in why)
         )
@@ -91,8 +93,7 @@ class Login:
 
 
 class EtcdClient:
-    """`tls` gives the context of the moment: certificates are renewed under way. `login`: of a user
-    of that etcd, where it asks for one."""
+    """Calls etcd. `tls` returns the current context, since certificates are renewed meanwhile."""
 
     def __init__(
         self,
@@ -111,11 +112,11 @@ class EtcdClient:
         self._closed = False
 
     async def call(self, path: str, body: Answer | None = None, *, timeout_s: float = 5) -> Answer:
-        """One request, one answer. Raises EtcdSilent, EtcdRefused."""
+        """Send one request and return its answer. Raises EtcdSilent, EtcdRefused."""
         try:
             return await self._call(path, body or {}, timeout_s)
         except EtcdRefused as error:
-            if self._login is None or not self._login.forgets(error.code, error.message):
+            if self._login is None or not self._login.drop_stale_token(error.code, error.message):
                 raise
         return await self._call(path, body or {}, timeout_s)
 
@@ -136,8 +137,8 @@ class EtcdClient:
             self._refuse(answer, at)
         return answer
 
-    async def metric(self, name: str, *, timeout_s: float = 2) -> float:
-        """Of the endpoint's figures for Prometheus; 0 if it shows none."""
+    async def read_metric(self, name: str, *, timeout_s: float = 2) -> float:
+        """Return one of the endpoint's Prometheus metrics; 0 if it can't be read."""
         try:
             async with asyncio.timeout(timeout_s), self._request("GET", "/metrics") as response:
                 lines = (await response.text()).splitlines()
@@ -150,7 +151,7 @@ class EtcdClient:
         if login is None or login.token:
             return
         try:
-            question = login.question()
+            question = login.make_request()
         except OSError as error:
             raise EtcdSilent(f"its password can't be read: {error}") from error
         answer = await self._ask(AUTHENTICATE, question, timeout_s)
@@ -158,36 +159,40 @@ class EtcdClient:
 
     @asynccontextmanager
     async def stream(self, path: str, body: Answer) -> AsyncIterator[AsyncIterator[Answer]]:
-        """One request, many answers: each is a `result`. Ends when etcd ends it."""
+        """Send one request and yield the `result` of each answer, until etcd ends the stream."""
         await self._log_in(LOGIN_S)
         at = self._at
         try:
             async with self._post(path, body) as response:
                 self._streams.add(response)
                 try:
-                    yield self._results(response, at)
+                    yield self._read_results(response, at)
                 finally:
                     self._streams.discard(response)
         except (aiohttp.ClientError, OSError, msgspec.DecodeError) as error:
             self._move_on(at)
             raise EtcdSilent(reason_of(error)) from error
 
-    async def _results(self, response: aiohttp.ClientResponse, at: int) -> AsyncIterator[Answer]:
+    async def _read_results(
+        self, response: aiohttp.ClientResponse, at: int
+    ) -> AsyncIterator[Answer]:
         rest: list[bytes] = []
         async for chunk in response.content.iter_any():
             first, *lines = chunk.split(b"\n")
             rest.append(first)
             for line in lines:
-                yield self._result(b"".join(rest), at)
+                yield self._decode_result(b"".join(rest), at)
                 rest = [line]
 
-    def _result(self, line: bytes, at: int) -> Answer:
+    def _decode_result(self, line: bytes, at: int) -> Answer:
         answer = msgspec.json.decode(line, type=Answer)
         if "result" not in answer:
             try:
                 self._refuse(answer.get("error", answer), at)
             except EtcdRefused as error:
-                if self._login is None or not self._login.forgets(error.code, error.message):
+                if self._login is None or not self._login.drop_stale_token(
+                    error.code, error.message
+                ):
                     raise
                 raise EtcdSilent(error.message) from error  # the next stream has a new token
         return dict(answer["result"])
@@ -216,15 +221,18 @@ class EtcdClient:
             method,
             self._endpoints[self._at % len(self._endpoints)] + path,
             data=data,
-            headers=self._headers | self._authorization(path),
+            headers=self._headers | self._make_authorization(path),
             ssl=(self._tls() if self._tls else None) or True,
         )
 
-    def _authorization(self, path: str) -> dict[str, str]:
+    def _make_authorization(self, path: str) -> dict[str, str]:
         asks = path != AUTHENTICATE and self._login is not None
         return {"Authorization": self._login.token} if asks and self._login else {}
 
     def _move_on(self, at: int) -> None:
+        """Switch to the next endpoint and abort the streams of this one, unless that has
+        happened.
+        """
         if self._at != at:
             return
         self._at += 1
@@ -234,7 +242,7 @@ class EtcdClient:
                     response.connection.transport.abort()
 
     async def close(self) -> None:
-        """For good."""
+        """Close the connections and refuse further calls."""
         self._closed = True
         if self._session is not None:
             await self._session.close()

@@ -1,4 +1,4 @@
-"""Who leads, where the etcd isn't the managers' own: a key that lives as long as a lease.
+"""Elects the leader in an external etcd, by a key that lives as long as a lease.
 
     <prefix>leader   the id of the manager that leads, bound to its lease
 
@@ -19,60 +19,73 @@ import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdRefused, EtcdSilent, decoded, encoded
-from sampan.swarm.etcd.members import LastManager, Member, Status
+from sampan.swarm.etcd.client import (
+    Answer,
+    EtcdClient,
+    EtcdRefused,
+    EtcdSilent,
+    decode_base64,
+    encode_base64,
+)
+from sampan.swarm.etcd.members import EtcdMember, EtcdStatus, LastManager
 
 TTL_S = 3  # etcd gives at least one and a half of its election timeouts
 STAND_BACK_S = 2.0  # for who has handed over
 
 
-def _loop_time() -> float:
+def _read_loop_time() -> float:
     return asyncio.get_running_loop().time()
 
 
 class Election:
-    """Of one manager, `own`. Implements members.Roster."""
+    """The candidacy of the manager `own`. Implements members.Roster."""
 
     period_s = 0.3
 
     def __init__(
-        self, client: EtcdClient, own: str, prefix: str, clock: Callable[[], float] = _loop_time
+        self,
+        client: EtcdClient,
+        own: str,
+        prefix: str,
+        clock: Callable[[], float] = _read_loop_time,
     ) -> None:
         self._client = client
         self._own = own
-        self._key = encoded(f"{prefix}leader")
+        self._key = encode_base64(f"{prefix}leader")
         self._clock = clock
         self._lease = ""  # decimal; "" for none
         self._ttl_s = 0.0
         self._asked_at = 0.0  # when the lease was last extended, at the earliest
         self._stands_back_until = 0.0
-        self._last: Status | None = None
+        self._last: EtcdStatus | None = None
         self._turn = asyncio.Lock()
 
-    async def status(self, timeout_s: float = 1.0) -> Status:
-        """Raises EtcdSilent, EtcdRefused."""
+    async def status(self, timeout_s: float = 1.0) -> EtcdStatus:
+        """Keep the lease alive, campaign if nobody leads, and return who leads. Raises EtcdSilent,
+        EtcdRefused.
+        """
         async with self._turn:
             try:
-                self._last = await self._asked(timeout_s)
+                self._last = await self._ask_status(timeout_s)
             except EtcdSilent:
                 if self._last is None or not self._last.leads or not self._holds:
                     self._last = None
                     raise
             return self._last
 
-    async def list(self) -> tuple[Member, ...]:
+    async def list(self) -> tuple[EtcdMember, ...]:
         return ()
 
     async def remove(self, member_id: str) -> None:
-        """Nothing has to be done."""
+        """Do nothing: managers are no members of an external etcd."""
 
     def check_removal(self, reachable: Mapping[str, bool], leaving: str) -> None:
-        """Raises LastManager; the quorum is etcd's matter."""
+        """Raise LastManager if no other manager would remain."""
         if not reachable.keys() - {leaving}:
             raise LastManager
 
     async def hand_over(self, member_id: str) -> None:
-        """Let any other lead."""
+        """Give up the lead and don't campaign for a moment, so that any other manager wins."""
         self._stands_back_until = self._clock() + STAND_BACK_S
         await self.resign()
 
@@ -86,30 +99,32 @@ class Election:
 
     @property
     def _holds(self) -> bool:
-        """Whether etcd can't have ended the lease yet."""
+        """Return whether the lease can't have expired yet."""
         return bool(self._lease) and self._clock() < self._asked_at + self._ttl_s
 
-    async def _asked(self, timeout_s: float) -> Status:
+    async def _ask_status(self, timeout_s: float) -> EtcdStatus:
         if not self._holds or self._clock() > self._asked_at + self._ttl_s / 3:
             await self._extend(timeout_s)
         # a campaign goes through etcd's log, and is refused when that has no more room
         known = self._last is not None and bool(self._last.leader)
-        steps = [self._look()] if known or self._stands_back else []
+        steps = [self._make_query()] if known or self._stands_back else []
         if not self._stands_back:
-            steps.append(self._campaign())
+            steps.append(self._make_campaign())
         leader, answer = "", Answer()
         while not leader and steps:
-            limit_s = self._left(timeout_s)
+            limit_s = self._limit_timeout(timeout_s)
             answer = await self._client.call("/v3/kv/txn", steps.pop(0), timeout_s=limit_s)
             said = answer["responses"][0]
-            leader = self._own if "response_put" in said else self._read(said["response_range"])
+            leader = (
+                self._own if "response_put" in said else self._read_leader(said["response_range"])
+            )
         revision = int(answer["header"].get("revision", 0))
         if leader == self._own and not self._holds:
             leader = ""  # the answer took too long
-        return Status(member=self._own, leader=leader, revision=revision, size_bytes=0)
+        return EtcdStatus(member=self._own, leader=leader, revision=revision, size_bytes=0)
 
-    def _left(self, timeout_s: float) -> float:
-        """A call that outlives the lease would hide that it's over."""
+    def _limit_timeout(self, timeout_s: float) -> float:
+        """Shorten a timeout to the rest of the lease: a longer call would hide its end."""
         rest_s = self._asked_at + self._ttl_s - self._clock()
         return max(min(timeout_s, rest_s), 0.01)
 
@@ -117,30 +132,30 @@ class Election:
     def _stands_back(self) -> bool:
         return self._clock() < self._stands_back_until
 
-    def _look(self) -> Answer:
-        """Only reads: nothing goes through etcd's log."""
+    def _make_query(self) -> Answer:
+        """Return a transaction that only reads the leader's key."""
         return {"success": [{"request_range": {"key": self._key}}]}
 
-    def _campaign(self) -> Answer:
+    def _make_campaign(self) -> Answer:
         absent = {"key": self._key, "target": "CREATE", "create_revision": "0"}
-        put = {"key": self._key, "value": encoded(self._own), "lease": self._lease}
+        put = {"key": self._key, "value": encode_base64(self._own), "lease": self._lease}
         return {
             "compare": [absent],
             "success": [{"request_put": put}],
-            "failure": self._look()["success"],
+            "failure": self._make_query()["success"],
         }
 
-    def _read(self, found: Answer) -> str:
-        """An earlier life of this manager doesn't count as a leader."""
+    def _read_leader(self, found: Answer) -> str:
+        """Return the leader's id; "" also for a key from an earlier life of this manager."""
         for value in found.get("kvs", []):
-            holder = decoded(value["value"]).decode()
+            holder = decode_base64(value["value"]).decode()
             if holder != self._own or value.get("lease") == self._lease:
                 return holder
         return ""
 
     async def _extend(self, timeout_s: float) -> None:
-        limit_s = self._left(timeout_s) if self._holds else timeout_s
-        if self._lease and not await self._kept(limit_s):
+        limit_s = self._limit_timeout(timeout_s) if self._holds else timeout_s
+        if self._lease and not await self._keep_alive(limit_s):
             self._lease = ""
         if not self._lease:
             now = self._clock()
@@ -148,7 +163,7 @@ class Election:
             answer = await self._client.call("/v3/lease/grant", wanted, timeout_s=timeout_s)
             self._lease, self._ttl_s, self._asked_at = answer["ID"], float(answer["TTL"]), now
 
-    async def _kept(self, timeout_s: float) -> bool:
+    async def _keep_alive(self, timeout_s: float) -> bool:
         now = self._clock()
         body: Answer = {"ID": self._lease}
         answer = await self._client.call("/v3/lease/keepalive", body, timeout_s=timeout_s)

@@ -21,8 +21,8 @@ from sampan.swarm.etcd.client import (
     EtcdClient,
     EtcdSilent,
     Login,
-    encoded,
-    range_end,
+    encode_base64,
+    find_range_end,
     read_value,
 )
 
@@ -73,7 +73,9 @@ class NoForce(InvalidArgument):
 
 @dataclass(frozen=True, slots=True)
 class ExternalEtcd:
-    """`prefix` begins and ends with a slash. Without `ca` the machine's roots count."""
+    """The settings of an external etcd. `prefix` begins and ends with a slash; without `ca` the
+    machine's roots are trusted.
+    """
 
     endpoints: tuple[str, ...]
     prefix: str = DEFAULT_PREFIX
@@ -84,11 +86,10 @@ class ExternalEtcd:
     password_file: str = ""
 
     def client(self) -> EtcdClient:
-        login = Login(self.user, self._password) if self.user else None
+        login = Login(self.user, self._read_password) if self.user else None
         return EtcdClient(self.endpoints, _Tls(self).context, REQUIRE_LEADER, login)
 
-    def _password(self) -> str:
-        """Raises OSError."""
+    def _read_password(self) -> str:
         return Path(self.password_file).read_text().rstrip("\n")
 
 
@@ -102,7 +103,9 @@ def external_etcd(
     user: str = "",
     password_file: str = "",
 ) -> ExternalEtcd | None:
-    """As configured; None without endpoints. Raises InvalidArgument."""
+    """Check the daemon's settings and return them; None without endpoints. Raises
+    InvalidArgument.
+    """
     if not endpoints:
         if prefix or ca or certificate or key or user or password_file:
             raise InvalidArgument("swarm-etcd settings need swarm-etcd-endpoints")
@@ -122,7 +125,7 @@ def external_etcd(
 
 
 class _Tls:
-    """The context of the moment: files are read again when they were replaced."""
+    """Builds the TLS context, anew whenever its files were replaced."""
 
     def __init__(self, etcd: ExternalEtcd) -> None:
         self._etcd = etcd
@@ -131,7 +134,7 @@ class _Tls:
         self._of: list[int] = []
 
     def context(self) -> ssl.SSLContext | None:
-        """Raises EtcdSilent."""
+        """Return the current context; None for plain HTTP. Raises EtcdSilent."""
         if not self._is_used:
             return None
         etcd = self._etcd
@@ -148,24 +151,24 @@ class _Tls:
         return self._context
 
 
-class Ownership:
-    """Whose swarm the prefix holds."""
+class PrefixOwnership:
+    """The key that says which swarm a prefix holds."""
 
     def __init__(self, client: EtcdClient, prefix: str) -> None:
         self._client = client
         self._prefix = prefix
-        self._key = encoded(f"{prefix}owner")
+        self._key = encode_base64(f"{prefix}owner")
 
     async def check_free(self) -> None:
-        """Raises PrefixInUse, EtcdSilent."""
+        """Raise PrefixInUse if a swarm owns the prefix. Also raises EtcdSilent."""
         owner = read_value(await self._client.call("/v3/kv/range", {"key": self._key}))
         if owner:
             raise PrefixInUse(self._prefix, owner)
 
     async def claim(self, cluster_id: str) -> None:
-        """Idempotent. Raises PrefixInUse, EtcdSilent."""
+        """Make the swarm the prefix's owner, unless it is. Raises PrefixInUse, EtcdSilent."""
         absent = {"key": self._key, "target": "CREATE", "create_revision": "0"}
-        put = {"request_put": {"key": self._key, "value": encoded(cluster_id)}}
+        put = {"request_put": {"key": self._key, "value": encode_base64(cluster_id)}}
         read = {"request_range": {"key": self._key}}
         body = {"compare": [absent], "success": [put], "failure": [read]}
         answer = await self._client.call("/v3/kv/txn", body)
@@ -176,14 +179,17 @@ class Ownership:
             raise PrefixInUse(self._prefix, owner)
 
     async def check(self, cluster_id: str) -> None:
-        """Raises NotThisSwarm, EtcdSilent."""
+        """Raise NotThisSwarm unless this swarm owns the prefix. Also raises EtcdSilent."""
         owner = read_value(await self._client.call("/v3/kv/range", {"key": self._key}))
         if owner != cluster_id:
             raise NotThisSwarm(self._prefix, cluster_id)
 
     async def erase(self, cluster_id: str) -> None:
-        """All of the swarm, if it is that one. Raises EtcdSilent."""
-        owned = {"key": self._key, "target": "VALUE", "value": encoded(cluster_id)}
-        whole = {"key": encoded(self._prefix), "range_end": encoded(range_end(self._prefix))}
+        """Delete all keys under the prefix, if this swarm owns it. Raises EtcdSilent."""
+        owned = {"key": self._key, "target": "VALUE", "value": encode_base64(cluster_id)}
+        whole = {
+            "key": encode_base64(self._prefix),
+            "range_end": encode_base64(find_range_end(self._prefix)),
+        }
         body = {"compare": [owned], "success": [{"request_delete_range": whole}]}
         await self._client.call("/v3/kv/txn", body)

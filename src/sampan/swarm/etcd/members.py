@@ -29,8 +29,8 @@ class LossOfQuorum(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
-    """`id` is hexadecimal; `name` is empty until the member has started."""
+class EtcdMember:
+    """A member of etcd. `id` is hexadecimal; `name` is empty until the member has started."""
 
     id: str
     name: str
@@ -39,8 +39,8 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True)
-class Status:
-    """Of the member that was asked. `leader` is empty while there's none."""
+class EtcdStatus:
+    """One member's view of the cluster. `leader` is empty while there is none."""
 
     member: str
     leader: str
@@ -52,21 +52,23 @@ class Status:
         return bool(self.leader) and self.leader == self.member
 
 
-def quorum(count: int) -> int:
+def compute_quorum(count: int) -> int:
     return count // 2 + 1
 
 
 def check_removal(reachable: Mapping[str, bool], leaving: str) -> None:
-    """`reachable`: all managers, `leaving` among them. Raises LastManager, LossOfQuorum."""
+    """Raise LastManager or LossOfQuorum unless the others can go on without `leaving`. `reachable`
+    lists all managers.
+    """
     remaining = {name: here for name, here in reachable.items() if name != leaving}
     if not remaining:
         raise LastManager
-    if sum(remaining.values()) < quorum(len(remaining)):
+    if sum(remaining.values()) < compute_quorum(len(remaining)):
         raise LossOfQuorum
 
 
 class Roster(Protocol):
-    """What there is to ask and to do about managers' parts in the store, wherever that is.
+    """The managers' parts in the store: who leads, and who may leave.
 
     `Members`, or `election.Election` with an etcd that isn't theirs. `period_s`: how often `status`
     is asked for.
@@ -75,9 +77,9 @@ class Roster(Protocol):
     @property
     def period_s(self) -> float: ...
 
-    async def status(self) -> Status: ...
+    async def status(self) -> EtcdStatus: ...
 
-    async def list(self) -> tuple[Member, ...]: ...
+    async def list(self) -> tuple[EtcdMember, ...]: ...
 
     async def remove(self, member_id: str) -> None: ...
 
@@ -87,7 +89,7 @@ class Roster(Protocol):
 
 
 class Members:
-    """Implements Roster."""
+    """The members of the managers' own etcd. Implements Roster."""
 
     period_s = 0.1
 
@@ -95,57 +97,58 @@ class Members:
         self._client = client
 
     def check_removal(self, reachable: Mapping[str, bool], leaving: str) -> None:
-        """Raises LastManager, LossOfQuorum."""
         check_removal(reachable, leaving)
 
-    async def status(self, timeout_s: float = 1.0) -> Status:
-        """Raises EtcdSilent."""
+    async def status(self, timeout_s: float = 1.0) -> EtcdStatus:
+        """Return the own member's view of who leads. Raises EtcdSilent."""
         answer = await self._client.call("/v3/maintenance/status", timeout_s=timeout_s)
-        return Status(
-            member=_hex(answer["header"]["member_id"]),
-            leader=_hex(answer["leader"]) if int(answer.get("leader", 0)) else "",
+        return EtcdStatus(
+            member=_convert_to_hex(answer["header"]["member_id"]),
+            leader=_convert_to_hex(answer["leader"]) if int(answer.get("leader", 0)) else "",
             revision=int(answer["header"].get("revision", 0)),
             size_bytes=int(answer.get("dbSize", 0)),
         )
 
-    async def list(self) -> tuple[Member, ...]:
-        """As the own member knows them. Raises EtcdSilent."""
+    async def list(self) -> tuple[EtcdMember, ...]:
+        """Return the members as the own member knows them. Raises EtcdSilent."""
         answer = await self._client.call("/v3/cluster/member/list")
-        return tuple(_member(found) for found in answer["members"])
+        return tuple(_parse_member(found) for found in answer["members"])
 
-    async def add(self, peer_url: str) -> Member:
-        """A learner; idempotent. Raises NoQuorum."""
+    async def add(self, peer_url: str) -> EtcdMember:
+        """Add a member without a vote, unless one has this URL. Raises NoQuorum."""
         for member in await self.list():
             if member.peer_url == peer_url:
                 return member
         body: Answer = {"peerURLs": [peer_url], "isLearner": True}
-        return _member((await self._change("/v3/cluster/member/add", body))["member"])
+        return _parse_member((await self._change("/v3/cluster/member/add", body))["member"])
 
     async def promote(self, member_id: str) -> None:
-        """Waits until it has caught up. Idempotent. Raises NoQuorum."""
+        """Give a member its vote as soon as it has caught up. Idempotent. Raises NoQuorum."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + LEARNING_S
         while any(one.id == member_id and one.is_learner for one in await self.list()):
             try:
-                await self._change("/v3/cluster/member/promote", {"ID": _decimal(member_id)})
+                await self._change(
+                    "/v3/cluster/member/promote", {"ID": _convert_to_decimal(member_id)}
+                )
             except EtcdRefused as error:
                 if loop.time() > deadline:
                     raise NoQuorum from error
                 await asyncio.sleep(PAUSE_S)
 
     async def remove(self, member_id: str) -> None:
-        """Idempotent. Raises NoQuorum."""
+        """Remove a member, if it is there. Raises NoQuorum."""
         if any(one.id == member_id for one in await self.list()):
-            await self._change("/v3/cluster/member/remove", {"ID": _decimal(member_id)})
+            await self._change("/v3/cluster/member/remove", {"ID": _convert_to_decimal(member_id)})
 
     async def relocate(self, member_id: str, peer_url: str) -> None:
-        """Change where it is reached. Raises NoQuorum."""
-        body: Answer = {"ID": _decimal(member_id), "peerURLs": [peer_url]}
+        """Change a member's peer URL. Raises NoQuorum."""
+        body: Answer = {"ID": _convert_to_decimal(member_id), "peerURLs": [peer_url]}
         await self._change("/v3/cluster/member/update", body)
 
     async def hand_over(self, member_id: str) -> None:
-        """The leader asks another to lead, before it goes. Raises NoQuorum."""
-        body: Answer = {"targetID": _decimal(member_id)}
+        """Transfer the lead from the own member to another one. Raises NoQuorum."""
+        body: Answer = {"targetID": _convert_to_decimal(member_id)}
         await self._change("/v3/maintenance/transfer-leadership", body)
 
     async def _change(self, path: str, body: Answer) -> Answer:
@@ -155,18 +158,18 @@ class Members:
             raise NoQuorum from error
 
 
-def _member(found: Answer) -> Member:
-    return Member(
-        id=_hex(found["ID"]),
+def _parse_member(found: Answer) -> EtcdMember:
+    return EtcdMember(
+        id=_convert_to_hex(found["ID"]),
         name=found.get("name", ""),
         peer_url=next(iter(found.get("peerURLs", [])), ""),
         is_learner=bool(found.get("isLearner")),
     )
 
 
-def _hex(decimal: str) -> str:
+def _convert_to_hex(decimal: str) -> str:
     return f"{int(decimal):x}"
 
 
-def _decimal(identifier: str) -> str:
+def _convert_to_decimal(identifier: str) -> str:
     return str(int(identifier, 16))

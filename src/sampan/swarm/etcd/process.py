@@ -50,7 +50,7 @@ class EtcdMissing(Unsupported):
 
 
 @dataclass(frozen=True, slots=True)
-class TlsFiles:
+class NodeTlsFiles:
     certificate: Path
     key: Path
     ca: Path
@@ -58,7 +58,7 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class MemberSettings:
-    """`initial` (name to peer URL) counts at the first start only."""
+    """The settings of one etcd member. `initial` (name to peer URL) counts at its first start."""
 
     name: str
     data_dir: Path
@@ -68,7 +68,7 @@ class MemberSettings:
     initial: Mapping[str, str] = field(default_factory=dict)
     joins: bool = False  # a cluster that runs
     token: str = "sampan"  # noqa: S105 - keeps clusters apart, no secret
-    tls: TlsFiles | None = None
+    tls: NodeTlsFiles | None = None
 
     @property
     def scheme(self) -> str:
@@ -87,22 +87,22 @@ class MemberSettings:
         return (self.data_dir / "member").is_dir()
 
 
-def programs() -> tuple[str, str]:
-    """Paths of etcd and setpriv. Raises EtcdMissing."""
+def find_programs() -> tuple[str, str]:
+    """Return the paths of etcd and setpriv. Raises EtcdMissing."""
     for need in (ETCD, SETPRIV):
         if not need.find():
             raise EtcdMissing(need)
     return ETCD.find(), SETPRIV.find()
 
 
-def free_port() -> int:
-    """A loopback TCP port that nobody has at this moment."""
+def find_free_port() -> int:
+    """Return a loopback TCP port that is unused at this moment."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
         return int(probe.getsockname()[1])
 
 
-async def version_of(program: str) -> tuple[int, int]:
-    """(3, 4) for 3.4.23; the newest that could be where it can't be read."""
+async def read_version(program: str) -> tuple[int, int]:
+    """Return etcd's major and minor version; NEWEST if it can't be read."""
     asked = await asyncio.create_subprocess_exec(
         program,
         "--version",
@@ -121,7 +121,7 @@ async def version_of(program: str) -> tuple[int, int]:
     return (int(found[1]), int(found[2])) if found else NEWEST
 
 
-def arguments(
+def make_arguments(
     settings: MemberSettings,
     *,
     force_new_cluster: bool = False,
@@ -153,10 +153,10 @@ def arguments(
     listed = [f"--{name}={value}" for name, value in words.items()]
     if force_new_cluster:
         listed.append("--force-new-cluster")
-    return listed + (_tls_arguments(settings.tls, version) if settings.tls else [])
+    return listed + (_make_tls_arguments(settings.tls, version) if settings.tls else [])
 
 
-def _tls_arguments(tls: TlsFiles, version: tuple[int, int]) -> list[str]:
+def _make_tls_arguments(tls: NodeTlsFiles, version: tuple[int, int]) -> list[str]:
     # etcd ends at a flag that it doesn't know: 3.6 brought the new name, 3.7 took the old one away
     experimental = "" if version >= (3, 6) else "experimental-"
     return [
@@ -175,7 +175,7 @@ def _tls_arguments(tls: TlsFiles, version: tuple[int, int]) -> list[str]:
 
 
 class EtcdProcess:
-    """`run` in a task keeps it alive; cancelling that stops it."""
+    """The etcd process of this manager."""
 
     def __init__(self, settings: MemberSettings) -> None:
         self.settings = settings
@@ -185,12 +185,14 @@ class EtcdProcess:
         self._began = 0.0
 
     async def run(self, *, force_new_cluster: bool = False) -> None:
-        """Until cancelled. `force_new_cluster` counts for the first start. Raises EtcdMissing."""
+        """Run etcd and restart it whenever it ends, until cancelled. `force_new_cluster` counts for
+        the first start. Raises EtcdMissing.
+        """
         pause_s = FIRST_PAUSE_S
         loop = asyncio.get_running_loop()
         while True:
             self._began = began = loop.time()
-            code = await self._once(force_new_cluster=force_new_cluster)
+            code = await self._run_once(force_new_cluster=force_new_cluster)
             force_new_cluster = False
             self._why_ended = self.last_words if code > 0 else ""  # not by a signal
             log.warning(fields("etcd ended", status=code, output=self.last_words))
@@ -208,21 +210,21 @@ class EtcdProcess:
 
     @property
     def trouble(self) -> str:
-        """Why it ends again and again; "" while all is well."""
+        """Return why etcd keeps ending, or "" while all is well."""
         settled = self.pid and asyncio.get_running_loop().time() > self._began + SETTLED_S
         return "" if settled else self._why_ended
 
     def restart(self) -> None:
-        """End it; `run` starts it again."""
+        """Terminate etcd; `run` starts it again."""
         if self._process is not None:
             with suppress(ProcessLookupError):
                 self._process.terminate()
 
-    async def _once(self, *, force_new_cluster: bool) -> int:
-        program, keeper = programs()
+    async def _run_once(self, *, force_new_cluster: bool) -> int:
+        program, keeper = find_programs()
         self.settings.data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
-        version = await version_of(program) if self.settings.tls else OLDEST
-        words = arguments(self.settings, force_new_cluster=force_new_cluster, version=version)
+        version = await read_version(program) if self.settings.tls else OLDEST
+        words = make_arguments(self.settings, force_new_cluster=force_new_cluster, version=version)
         process = self._process = await asyncio.create_subprocess_exec(
             *(keeper, "--pdeathsig", "KILL", program, *words),
             stdin=asyncio.subprocess.DEVNULL,
@@ -238,15 +240,15 @@ class EtcdProcess:
             await _end(process)
 
     async def _listen(self, process: asyncio.subprocess.Process) -> None:
-        """Its errors, until it closes its end."""
+        """Keep etcd's last error lines, until it closes its standard error."""
         assert process.stderr is not None
         self._words.clear()
         while chunk := await process.stderr.read(1 << 16):
-            self._words.extend(map(_plain, chunk.decode(errors="replace").splitlines()))
+            self._words.extend(map(_parse_log_line, chunk.decode(errors="replace").splitlines()))
 
 
-def _plain(line: str) -> str:
-    """What a line of etcd's log says."""
+def _parse_log_line(line: str) -> str:
+    """Return the message and error of one line of etcd's log."""
     try:
         said = msgspec.json.decode(line, type=dict[str, object])
     except msgspec.DecodeError:

@@ -1,1 +1,1 @@
-"""Who belongs to a swarm: joining, certificates, roles, rotation of keys, and this node's files."""
+"""The members of a swarm: joining, certificates, roles, rotation of keys, this node's files."""

@@ -27,7 +27,7 @@ AMBIGUOUS = "could not choose an IP address to advertise since this system has m
 
 @dataclass(frozen=True, slots=True)
 class Interface:
-    """One that is up. `addresses` without prefix lengths; loopback ones are marked."""
+    """A network interface that is up; its `addresses` have no prefix lengths."""
 
     name: str
     addresses: tuple[str, ...]
@@ -35,8 +35,10 @@ class Interface:
 
 
 @dataclass(frozen=True, slots=True)
-class Addresses:
-    """`listen` and `advertise` with ports; `advertise` is empty when the other side must say."""
+class NodeAddresses:
+    """A node's addresses. `advertise` has a port, and is empty until the route to a manager tells
+    it.
+    """
 
     listen_host: str
     listen_port: int
@@ -45,42 +47,42 @@ class Addresses:
 
     @property
     def advertise_host(self) -> str:
-        return split(self.advertise)[0] if self.advertise else ""
+        return split_address(self.advertise)[0] if self.advertise else ""
 
 
-def split(text: str) -> tuple[str, int | None]:
-    """Host and port of `host`, `host:port`, `[v6]`, `[v6]:port` or `v6`. Raises ValueError."""
+def split_address(text: str) -> tuple[str, int | None]:
+    """Split `host`, `host:port`, `[v6]`, `[v6]:port` or `v6`. Raises ValueError."""
     if text.startswith("["):
         host, bracket, rest = text[1:].partition("]")
         if not bracket or (rest and not rest.startswith(":")):
             raise ValueError(text)
-        return host, _port(rest[1:]) if rest else None
+        return host, _parse_port(rest[1:]) if rest else None
     if text.count(":") > 1:
         return text, None
     host, colon, port = text.partition(":")
-    return host, _port(port) if colon else None
+    return host, _parse_port(port) if colon else None
 
 
-def joined(host: str, port: int) -> str:
+def join_address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def _port(text: str) -> int:
+def _parse_port(text: str) -> int:
     port = int(text)
     if not 0 < port < 65536:
         raise ValueError(text)
     return port
 
 
-def remote(text: str) -> str:
-    """A manager to join at, with its port. Raises InvalidArgument."""
+def parse_remote(text: str) -> str:
+    """Return the address of a manager to join, with its port. Raises InvalidArgument."""
     try:
-        host, port = split(text.removeprefix("tcp://"))
+        host, port = split_address(text.removeprefix("tcp://"))
     except ValueError:
         host, port = "", None
     if not host:
         raise InvalidArgument(f'invalid remote address "{text}": invalid address')
-    return joined(host, port or LISTEN_PORT)
+    return join_address(host, port or LISTEN_PORT)
 
 
 def resolve(
@@ -91,44 +93,46 @@ def resolve(
     data_path: str,
     default_advertise: str = "",
     detects: bool = True,
-) -> Addresses:
-    """`detects`: find an address when none is given (`join` may leave that to the manager).
+) -> NodeAddresses:
+    """Resolve the requested addresses. With `detects`, advertise the system's if none is given.
 
     Raises InvalidArgument with dockerd's texts.
     """
     try:
-        host, port = split(listen.removeprefix("tcp://"))
+        host, port = split_address(listen.removeprefix("tcp://"))
     except ValueError:
         raise InvalidArgument(f'invalid ListenAddr "{listen}": invalid address') from None
     if not host:
         raise InvalidArgument(f'invalid ListenAddr "{listen}": invalid address')
     port = port or LISTEN_PORT
-    listen_host = _input(interfaces, host, BAD_LISTEN, unspecified=True)
+    listen_host = _resolve_host(interfaces, host, BAD_LISTEN, unspecified=True)
     wanted = advertise or default_advertise
     if wanted:
-        shown = _advertised(interfaces, wanted, port)
+        shown = _resolve_advertised(interfaces, wanted, port)
     elif not ipaddress.ip_address(listen_host).is_unspecified:
-        shown = joined(listen_host, port)
+        shown = join_address(listen_host, port)
     else:
-        shown = joined(system_address(interfaces), port) if detects else ""
-    path = _input(interfaces, data_path, BAD_DATA_PATH) if data_path else ""
-    return Addresses(listen_host, port, shown, path or (split(shown)[0] if shown else ""))
+        shown = join_address(get_system_address(interfaces), port) if detects else ""
+    path = _resolve_host(interfaces, data_path, BAD_DATA_PATH) if data_path else ""
+    return NodeAddresses(
+        listen_host, port, shown, path or (split_address(shown)[0] if shown else "")
+    )
 
 
-def _advertised(interfaces: Sequence[Interface], text: str, port: int) -> str:
+def _resolve_advertised(interfaces: Sequence[Interface], text: str, port: int) -> str:
     try:
-        host, given = split(text)
+        host, given = split_address(text)
     except ValueError:
         raise InvalidArgument(BAD_ADVERTISE) from None
-    return joined(_input(interfaces, host, BAD_ADVERTISE), given or port)
+    return join_address(_resolve_host(interfaces, host, BAD_ADVERTISE), given or port)
 
 
-def _input(
+def _resolve_host(
     interfaces: Sequence[Interface], text: str, refusal: str, *, unspecified: bool = False
 ) -> str:
     for interface in interfaces:
         if interface.name == text:
-            return _only_address(interface)
+            return _get_only_address(interface)
     try:
         address = ipaddress.ip_address(text)
     except ValueError:
@@ -138,8 +142,8 @@ def _input(
     return str(address)
 
 
-def _only_address(interface: Interface) -> str:
-    """IPv4 before IPv6; two of one family can't be told apart."""
+def _get_only_address(interface: Interface) -> str:
+    """Return the interface's address, IPv4 before IPv6. Raises InvalidArgument for none or two."""
     for version in (4, 6):
         found = [
             text
@@ -157,8 +161,8 @@ def _only_address(interface: Interface) -> str:
     raise InvalidArgument(f"interface {interface.name} has no usable IPv4 or IPv6 address")
 
 
-def system_address(interfaces: Sequence[Interface], ignored: Collection[str] = ()) -> str:
-    """The only one there is: IPv4 if there is any. Raises InvalidArgument."""
+def get_system_address(interfaces: Sequence[Interface], ignored: Collection[str] = ()) -> str:
+    """Return the system's only address, IPv4 before IPv6. Raises InvalidArgument."""
     usable = [one for one in interfaces if not one.loopback and one.name not in ignored]
     for version in (4, 6):
         found = [
@@ -180,9 +184,9 @@ def system_address(interfaces: Sequence[Interface], ignored: Collection[str] = (
     raise InvalidArgument(NO_IP)
 
 
-def local_towards(address: str) -> str:
-    """The own address that packets to `host:port` leave from. Raises OSError."""
-    host, port = split(address)
+def find_source_address(address: str) -> str:
+    """Return the local address from which packets to `host:port` leave. Raises OSError."""
+    host, port = split_address(address)
     found = socket.getaddrinfo(host, port or LISTEN_PORT, type=socket.SOCK_DGRAM)
     family, kind, protocol, _, target = found[0]
     with socket.socket(family, kind, protocol) as probe:

@@ -19,12 +19,12 @@ from msgspec.structs import replace
 from sampan.errors import InvalidArgument, Unauthenticated
 from sampan.lib.gotime import NANOS
 from sampan.swarm import ca, tokens
-from sampan.swarm.ca import Identity, KeyPair
+from sampan.swarm.ca import KeyPair, NodeSubject
 from sampan.swarm.control.refusals import Refused
-from sampan.swarm.membership.defaults import CLUSTER_NAME, new_node
-from sampan.swarm.membership.documents import CertificateRequest, Issued, Membership
-from sampan.swarm.membership.signing import ExternalSigner, urls_for
-from sampan.swarm.model import ID_LENGTH, Cluster, Node, NodeTls, base36
+from sampan.swarm.membership.defaults import CLUSTER_NAME, make_node
+from sampan.swarm.membership.documents import CertificateRequest, Issued, MembershipState
+from sampan.swarm.membership.external_ca import ExternalSigner, list_signer_urls
+from sampan.swarm.model import ID_LENGTH, Cluster, Node, NodeTls, encode_base36
 from sampan.swarm.store.interface import Create, NoQuorum, OutOfDate, Store, Update
 
 
@@ -33,42 +33,42 @@ class NoToken(Refused):
         super().__init__("A valid join token is necessary to join this cluster")
 
 
-def cluster_of(store: Store) -> Cluster:
-    """Raises NoQuorum while the replica hasn't seen it."""
+def get_cluster(store: Store) -> Cluster:
+    """Return the cluster's record. Raises NoQuorum while the replica lacks it."""
     found = store.tables.find_named(Cluster, CLUSTER_NAME)
     if found is None:
         raise NoQuorum
     return found
 
 
-def roots(cluster: Cluster) -> str:
-    """What members trust."""
+def get_roots(cluster: Cluster) -> str:
+    """Return the root certificates that members trust, as one PEM text."""
     return cluster.ca_certificate + cluster.next_ca_certificate
 
 
-def signing_root(cluster: Cluster) -> KeyPair:
+def get_signing_root(cluster: Cluster) -> KeyPair:
     if cluster.next_ca_certificate:
         return KeyPair(cluster.next_ca_certificate.encode(), cluster.next_ca_key.encode())
     return KeyPair(cluster.ca_certificate.encode(), cluster.ca_key.encode())
 
 
-def issuer(cluster: Cluster) -> str:
-    return issuer_facts(cluster).issuer_public_key
+def get_issuer_key(cluster: Cluster) -> str:
+    return describe_issuer(cluster).issuer_public_key
 
 
-def issuer_facts(cluster: Cluster) -> NodeTls:
-    """Of certificates that are signed now."""
-    return _facts(signing_root(cluster).certificate)
+def describe_issuer(cluster: Cluster) -> NodeTls:
+    """Return subject and key of the root that signs now."""
+    return _describe_root(get_signing_root(cluster).certificate)
 
 
 @lru_cache(maxsize=4)
-def _facts(root: bytes) -> NodeTls:
-    subject, key = ca.shown(root)
+def _describe_root(root: bytes) -> NodeTls:
+    subject, key = ca.describe_root(root)
     return NodeTls(trust_root=root.decode(), issuer_subject=subject, issuer_public_key=key)
 
 
-def role_of(cluster: Cluster, token: str) -> str:
-    """Raises NoToken."""
+def get_token_role(cluster: Cluster, token: str) -> str:
+    """Return the role that a join token grants. Raises NoToken."""
     try:
         parsed = tokens.parse_token(token)
     except InvalidArgument as error:
@@ -82,17 +82,20 @@ def role_of(cluster: Cluster, token: str) -> str:
     raise NoToken
 
 
-def node_id_for(csr: str) -> str:
-    digest = hashlib.sha256(ca.request_key(csr.encode())).digest()
-    return base36(int.from_bytes(digest[:16], "big"), ID_LENGTH)
+def derive_node_id(csr: str) -> str:
+    """Derive a node's id from the key in its certificate request."""
+    digest = hashlib.sha256(ca.read_request_key(csr.encode())).digest()
+    return encode_base36(int.from_bytes(digest[:16], "big"), ID_LENGTH)
 
 
-def signed(cluster: Cluster, node_id: str, role: str, csr: str, address: str = "") -> str:
-    """Certificate and, during a rotation, the intermediate."""
+def issue_certificate(
+    cluster: Cluster, node_id: str, role: str, csr: str, address: str = ""
+) -> str:
+    """Sign a node's certificate; during a rotation append the intermediate."""
     certificate = ca.sign(
-        signing_root(cluster),
+        get_signing_root(cluster),
         csr.encode(),
-        Identity(node_id, role, cluster.id),
+        NodeSubject(node_id, role, cluster.id),
         life=timedelta(seconds=cluster.spec.CAConfig.NodeCertExpiry / NANOS),
         # a worker must not be able to pass for a manager's address
         addresses=(address,) if role == "manager" and address else (),
@@ -101,86 +104,90 @@ def signed(cluster: Cluster, node_id: str, role: str, csr: str, address: str = "
 
 
 class Authority:
-    """Of one manager."""
+    """Issues certificates and answers questions about membership, on one manager."""
 
     def __init__(self, store: Store, external: ExternalSigner) -> None:
         self._store = store
         self._external = external
 
-    def admit(self, identity: Identity) -> Identity | None:
-        """Whom the cluster takes the holder of a certificate for now."""
+    def admit(self, identity: NodeSubject) -> NodeSubject | None:
+        """Return the present identity of a certificate's holder: None if removed, a worker if
+        demoted.
+        """
         node = self._store.tables.find(Node, identity.node_id)
         cluster = self._store.tables.find_named(Cluster, CLUSTER_NAME)
         if node is None or cluster is None or cluster.id != identity.cluster_id:
             return None
         if node.role == "manager":
             return identity
-        return Identity(identity.node_id, "worker", identity.cluster_id)
+        return NodeSubject(identity.node_id, "worker", identity.cluster_id)
 
-    async def issue(self, request: CertificateRequest, caller: Identity | None) -> Issued:
-        """Raises NoToken, BadRequest, InvalidArgument, NoQuorum, SigningFailed."""
-        cluster = cluster_of(self._store)
+    async def issue(self, request: CertificateRequest, caller: NodeSubject | None) -> Issued:
+        """Issue a certificate to a joining node, which is created, or to a member. Raises NoToken,
+        BadRequest, InvalidArgument, NoQuorum, SigningFailed.
+        """
+        cluster = get_cluster(self._store)
         if caller is None or request.token:
-            node = await self._joined(cluster, request)
+            node = await self._register(cluster, request)
         else:
-            node = self._node(caller.node_id)
+            node = self._get_node(caller.node_id)
         certificate = await self._sign(cluster, node, request)
         return Issued(
             node_id=node.id,
             cluster_id=cluster.id,
             role=node.role,
             certificate=certificate,
-            roots=roots(cluster),
+            roots=get_roots(cluster),
         )
 
     async def _sign(self, cluster: Cluster, node: Node, request: CertificateRequest) -> str:
-        """By the external CA where there is one for the root that signs."""
-        root = signing_root(cluster)
-        urls = urls_for(cluster, root.certificate.decode())
+        """Sign with the external CA if the signing root has one, else with the root's key."""
+        root = get_signing_root(cluster)
+        urls = list_signer_urls(cluster, root.certificate.decode())
         if not urls and root.key:
-            return signed(cluster, node.id, node.role, request.csr, request.address)
-        identity = Identity(node.id, node.role, cluster.id)
+            return issue_certificate(cluster, node.id, node.role, request.csr, request.address)
+        identity = NodeSubject(node.id, node.role, cluster.id)
         address = request.address if node.role == "manager" else ""
         text = await self._external.sign(
             urls, root.certificate.decode(), request.csr, identity, address
         )
-        return ca.normal(text) + cluster.next_ca_cross
+        return ca.normalize(text) + cluster.next_ca_cross
 
-    async def membership(self, node_id: str, certificate: bytes) -> Membership:
-        """What the node is to be and know. Also notes whose certificate it has by now."""
-        cluster = cluster_of(self._store)
-        node = self._node(node_id)
-        tls = issuer_facts(cluster)
-        root = signing_root(cluster).certificate
+    async def membership(self, node_id: str, certificate: bytes) -> MembershipState:
+        """Return the node's role, the roots and the managers; record who signed its certificate."""
+        cluster = get_cluster(self._store)
+        node = self._get_node(node_id)
+        tls = describe_issuer(cluster)
+        root = get_signing_root(cluster).certificate
         if node.tls != tls and ca.is_signed_by(certificate, root):
             with suppress(OutOfDate, NoQuorum):  # it will ask again
                 await self._store.apply(Update(replace(node, tls=tls)))
-        return Membership(
+        return MembershipState(
             role=node.role,
             issuer=tls.issuer_public_key,
-            roots=roots(cluster),
+            roots=get_roots(cluster),
             managers=self.managers(),
         )
 
-    def _node(self, node_id: str) -> Node:
+    def _get_node(self, node_id: str) -> Node:
         node = self._store.tables.find(Node, node_id)
         if node is None:
             raise Unauthenticated("the node isn't a member of this swarm")
         return node
 
     def managers(self) -> dict[str, str]:
-        """Where their APIs listen, by node id."""
+        """Return the managers' addresses by node id."""
         nodes = self._store.tables.all(Node)
         return {node.id: node.manager.addr for node in nodes if node.manager}
 
-    async def _joined(self, cluster: Cluster, request: CertificateRequest) -> Node:
-        role = role_of(cluster, request.token)
-        node_id = node_id_for(request.csr)
+    async def _register(self, cluster: Cluster, request: CertificateRequest) -> Node:
+        role = get_token_role(cluster, request.token)
+        node_id = derive_node_id(request.csr)
         found = self._store.tables.find(Node, node_id)
         if found is None:
-            node = new_node(node_id, role, request.availability)
+            node = make_node(node_id, role, request.availability)
             if not cluster.next_ca_certificate:  # otherwise it counts once it has been seen
-                node = replace(node, tls=issuer_facts(cluster))
+                node = replace(node, tls=describe_issuer(cluster))
             await self._store.apply(Create(node))
             found = self._store.tables.find(Node, node_id)
         if found is None:

@@ -1,4 +1,4 @@
-"""What a new swarm, and a new node in it, begin with; and what `swarm init` may ask for."""
+"""The defaults of a new swarm and a new node, and the checks of `swarm init`."""
 
 import ipaddress
 from collections.abc import Sequence
@@ -9,10 +9,10 @@ from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.lib.gotime import NANOS
 from sampan.swarm import ca, tokens
-from sampan.swarm.control.cluster_spec import merged
+from sampan.swarm.control.cluster_spec import merge_specs
 from sampan.swarm.control.refusals import Refused
-from sampan.swarm.membership.signing import check_external
-from sampan.swarm.model import DEFAULT_POOLS, DOCKERS_SIZE, Cluster, Node, new_id
+from sampan.swarm.membership.external_ca import check_external
+from sampan.swarm.model import DEFAULT_POOLS, DOCKERS_SIZE, Cluster, Node, generate_id
 from sampan.wire.swarm import (
     CertificateConfig,
     DispatcherConfig,
@@ -46,15 +46,15 @@ AVAILABILITIES = ("active", "pause", "drain")
 
 @dataclass(frozen=True, slots=True)
 class NetworkChoice:
-    """What `swarm init` says of the swarm's networks."""
+    """The settings of `swarm init` for the swarm's networks."""
 
     pools: tuple[str, ...] = DEFAULT_POOLS
     subnet_size: int = DOCKERS_SIZE
     data_path_port: int = DATA_PATH_PORT
 
 
-def networks(pools: Sequence[str], subnet_size: int, data_path_port: int) -> NetworkChoice:
-    """Checked, zeros replaced. Raises InvalidArgument with dockerd's texts."""
+def choose_networks(pools: Sequence[str], subnet_size: int, data_path_port: int) -> NetworkChoice:
+    """Check the settings and fill in defaults. Raises InvalidArgument with dockerd's texts."""
     size = subnet_size or DOCKERS_SIZE
     if size > LARGEST_SUBNET_SIZE:
         raise InvalidArgument(f"subnet size is out of range: {size}")
@@ -75,8 +75,8 @@ def networks(pools: Sequence[str], subnet_size: int, data_path_port: int) -> Net
     return NetworkChoice(tuple(pool.strip() for pool in pools) or DEFAULT_POOLS, size, port)
 
 
-def check(spec: SwarmSpec) -> None:
-    """A complete spec. Raises InvalidArgument with swarmkit's texts."""
+def check_settings(spec: SwarmSpec) -> None:
+    """Check a complete spec. Raises InvalidArgument with swarmkit's texts."""
     check_external(spec.CAConfig.ExternalCAs or ())
     if spec.Name != CLUSTER_NAME:
         raise Refused("modification of cluster name is not allowed")
@@ -90,39 +90,39 @@ def check(spec: SwarmSpec) -> None:
         raise Refused("the election tick must be greater than the heartbeat tick")
 
 
-def new_cluster(spec: SwarmSpec, choice: NetworkChoice) -> Cluster:
-    """With a root of its own, or the one in the spec. Raises InvalidArgument."""
-    wanted, given = merged(spec, SETTINGS), spec.CAConfig
-    check(wanted)
+def make_cluster(spec: SwarmSpec, choice: NetworkChoice) -> Cluster:
+    """Return a new cluster with the root from the spec, or a new one. Raises InvalidArgument."""
+    wanted, given = merge_specs(spec, SETTINGS), spec.CAConfig
+    check_settings(wanted)
     if given.SigningCACert:
-        root = ca.root_from(given.SigningCACert, given.SigningCAKey)
+        root = ca.parse_root(given.SigningCACert, given.SigningCAKey)
     else:
-        root = ca.new_root()
+        root = ca.generate_root()
     locked = spec.EncryptionConfig.AutoLockManagers
     return Cluster(
-        id=new_id(),
+        id=generate_id(),
         spec=replace(wanted, CAConfig=replace(wanted.CAConfig, SigningCAKey="")),
-        worker_token_secret=tokens.new_secret(),
-        manager_token_secret=tokens.new_secret(),
+        worker_token_secret=tokens.generate_secret(),
+        manager_token_secret=tokens.generate_secret(),
         ca_certificate=root.certificate.decode(),
         ca_key=root.key.decode(),
-        unlock_key=tokens.new_unlock_key() if locked else "",
+        unlock_key=tokens.generate_unlock_key() if locked else "",
         address_pools=choice.pools,
         subnet_size=choice.subnet_size,
         data_path_port=choice.data_path_port,
     )
 
 
-def new_node(node_id: str, role: str, availability: str) -> Node:
+def make_node(node_id: str, role: str, availability: str) -> Node:
     return Node(
         id=node_id,
-        spec=NodeSpec(Role=role, Availability=checked_availability(availability), Labels={}),
+        spec=NodeSpec(Role=role, Availability=parse_availability(availability), Labels={}),
         role=role,
     )
 
 
-def checked_availability(text: str) -> str:
-    """Raises InvalidArgument."""
+def parse_availability(text: str) -> str:
+    """Return the availability; "active" for "". Raises InvalidArgument."""
     found = text or AVAILABILITIES[0]
     if found not in AVAILABILITIES:
         raise InvalidArgument(f'invalid Availability: "{text}"')

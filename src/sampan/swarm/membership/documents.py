@@ -1,4 +1,4 @@
-"""What nodes say to managers about membership, as JSON (peer routes /ca and /cluster)."""
+"""The calls about membership between nodes and managers, and their JSON documents."""
 
 from types import NoneType
 
@@ -8,11 +8,11 @@ from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.peer.server import ANYONE, MANAGERS
 
 
-class Document(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class MembershipDocument(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Unknown members are skipped: nodes of two versions may meet."""
 
 
-class CertificateRequest(Document, frozen=True, kw_only=True):
+class CertificateRequest(MembershipDocument, frozen=True, kw_only=True):
     """POST /ca/certificate: with a token to join, or by the certificate in use to renew.
 
     `address` is where other managers reach the node, without a port: a manager's certificate
@@ -25,8 +25,8 @@ class CertificateRequest(Document, frozen=True, kw_only=True):
     address: str = ""
 
 
-class Issued(Document, frozen=True, kw_only=True):
-    """`certificate` may carry an intermediate behind it; `roots` one or two certificates."""
+class Issued(MembershipDocument, frozen=True, kw_only=True):
+    """A signed certificate, maybe followed by an intermediate, and one or two trusted roots."""
 
     node_id: str
     cluster_id: str
@@ -35,7 +35,7 @@ class Issued(Document, frozen=True, kw_only=True):
     roots: str
 
 
-class Membership(Document, frozen=True, kw_only=True):
+class MembershipState(MembershipDocument, frozen=True, kw_only=True):
     """GET /cluster/membership: what the caller should be and know now.
 
     Its certificate is to be for `role`, and from the CA with the public key `issuer`. `managers`:
@@ -48,7 +48,7 @@ class Membership(Document, frozen=True, kw_only=True):
     managers: dict[str, str]
 
 
-class ManagerJoin(Document, frozen=True, kw_only=True):
+class ManagerJoin(MembershipDocument, frozen=True, kw_only=True):
     """POST /cluster/managers. `fresh`: the caller has no data of the store. No `peer_url`: its
     daemon is to use an external etcd.
     """
@@ -58,8 +58,8 @@ class ManagerJoin(Document, frozen=True, kw_only=True):
     fresh: bool
 
 
-class ManagerJoined(Document, frozen=True, kw_only=True):
-    """`initial`: the store's members with their peer URLs, without the caller's."""
+class ManagerJoined(MembershipDocument, frozen=True, kw_only=True):
+    """The answer to a new manager. `initial` has the other members' peer URLs by name."""
 
     member_id: str
     initial: dict[str, str]
@@ -67,20 +67,20 @@ class ManagerJoined(Document, frozen=True, kw_only=True):
     unlock_key: str = ""
 
 
-class Promotion(Document, frozen=True, kw_only=True):
+class Promotion(MembershipDocument, frozen=True, kw_only=True):
     """POST /cluster/managers/promotion: the caller's member has started; give it a vote."""
 
     member_id: str
 
 
-class Nothing(Document, frozen=True, kw_only=True):
+class Nothing(MembershipDocument, frozen=True, kw_only=True):
     """An answer that says no more than that it was done."""
 
 
 ROOT = PeerMethod("/ca/root", NoneType, bytes, ANYONE, timeout_s=5, verb="GET")
 CERTIFICATE = PeerMethod("/ca/certificate", CertificateRequest, Issued, ANYONE)
 PING = PeerMethod("/cluster/ping", NoneType, Nothing, ANYONE, timeout_s=1.5, verb="GET")
-MEMBERSHIP = PeerMethod("/cluster/membership", NoneType, Membership, timeout_s=5, verb="GET")
+MEMBERSHIP = PeerMethod("/cluster/membership", NoneType, MembershipState, timeout_s=5, verb="GET")
 DEPARTURE = PeerMethod("/cluster/departure", NoneType, Nothing, timeout_s=3)
 # These two come from a node that has a manager's certificate and no part in the store yet.
 JOIN = PeerMethod("/cluster/managers", ManagerJoin, ManagerJoined, MANAGERS, timeout_s=40)

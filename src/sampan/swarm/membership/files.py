@@ -1,4 +1,4 @@
-"""What a member keeps on its own disk, so that it is the same member after a restart.
+"""The files of a member, by which it is the same member after a restart.
 
     <data-root>/swarm/
       state.json    who and where this node is, which managers it knows, a join that isn't done yet
@@ -26,7 +26,7 @@ from sampan.errors import DataLoss, Unauthenticated
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.dataclass import dataclass
 from sampan.swarm import tokens
-from sampan.swarm.etcd.process import TlsFiles
+from sampan.swarm.etcd.process import NodeTlsFiles
 from sampan.swarm.model import Cluster
 
 _NONCE_BYTES = 12
@@ -48,8 +48,10 @@ class PendingJoin(msgspec.Struct, frozen=True, kw_only=True):
     key: str
 
 
-class State(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`managers`: where their APIs listen, by node id. `store_joined`: the own etcd has a vote."""
+class MemberState(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The content of state.json. `managers` has their addresses by node id; `store_joined` says
+    that the own etcd member has a vote.
+    """
 
     listen_host: str
     listen_port: int
@@ -82,7 +84,7 @@ class _Sealed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 @dataclass(frozen=True, slots=True)
 class NodeFiles:
-    """Synchronous; small files."""
+    """Reads and writes a member's files. All methods block."""
 
     folder: Path
     runtime: Path
@@ -100,29 +102,31 @@ class NodeFiles:
         return self.folder / "worker"
 
     @property
-    def tls(self) -> TlsFiles:
-        return TlsFiles(
+    def tls(self) -> NodeTlsFiles:
+        return NodeTlsFiles(
             certificate=self.runtime / "node.crt",
             key=self.runtime / "node.key",
             ca=self.runtime / "roots.crt",
         )
 
-    def load_state(self) -> State | None:
-        """Raises DataLoss."""
-        return _decoded(self.folder / "state.json", State)
+    def load_state(self) -> MemberState | None:
+        """Return the saved state, or None outside of a swarm. Raises DataLoss."""
+        return _load_json(self.folder / "state.json", MemberState)
 
-    def save_state(self, state: State) -> None:
+    def save_state(self, state: MemberState) -> None:
         self.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         write_atomic(self.folder / "state.json", msgspec.json.encode(state))
 
     @property
     def is_locked(self) -> bool:
-        sealed = _decoded(self.folder / "keyring", _Sealed)
+        sealed = _load_json(self.folder / "keyring", _Sealed)
         return sealed is not None and bool(sealed.nonce)
 
     def load_keyring(self, unlock_key: str = "") -> Keyring | None:
-        """None: there's none. Raises WrongUnlockKey, DataLoss."""
-        sealed = _decoded(self.folder / "keyring", _Sealed)
+        """Return the keyring, decrypted, or None if there is none. Raises WrongUnlockKey,
+        DataLoss.
+        """
+        sealed = _load_json(self.folder / "keyring", _Sealed)
         if sealed is None:
             return None
         body = sealed.body
@@ -135,7 +139,7 @@ class NodeFiles:
         return msgspec.json.decode(body, type=Keyring)
 
     def save_keyring(self, keyring: Keyring) -> None:
-        """Also writes the files for TLS."""
+        """Save the keyring, encrypted if it has an unlock key, and write the files for TLS."""
         body, nonce = msgspec.json.encode(keyring), b""
         if keyring.unlock_key:
             nonce = secrets.token_bytes(_NONCE_BYTES)
@@ -155,18 +159,18 @@ class NodeFiles:
             write_atomic(path, text.encode(), durable=False)
 
     def forget_store(self) -> None:
-        """After a demotion: this node's part of the store is over."""
+        """Delete this node's etcd data and backups."""
         shutil.rmtree(self.etcd, ignore_errors=True)
         shutil.rmtree(self.backups, ignore_errors=True)
 
     def forget(self) -> None:
-        """After leaving. `state.json` goes first: without it nothing else counts."""
+        """Delete all files, `state.json` first: without it nothing else counts."""
         (self.folder / "state.json").unlink(missing_ok=True)
         shutil.rmtree(self.folder, ignore_errors=True)
         shutil.rmtree(self.runtime, ignore_errors=True)
 
 
-def _decoded(path: Path, kind: type[Record]) -> Record | None:
+def _load_json(path: Path, kind: type[Record]) -> Record | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=kind)
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""Which managers answer: each manager asks the others every second or two.
+"""Tracks which managers answer: each manager pings the others every second or two.
 
 For `docker node ls` and for the question whether a manager may go without losing the quorum.
 """
@@ -16,7 +16,7 @@ PERIOD_S = 1.5
 
 
 class Reachability:
-    """`own` is always reachable; one that hasn't been asked yet counts as reachable."""
+    """Pings the other managers. `own`, and managers not asked yet, count as reachable."""
 
     def __init__(self, store: Store, client: PeerClient, own: str) -> None:
         self._store = store
@@ -32,22 +32,22 @@ class Reachability:
                 if node.manager is not None and node.id != self._own
             }
             outcomes = await asyncio.gather(
-                *(self._answers(address) for address in others.values())
+                *(self._is_answering(address) for address in others.values())
             )
             self._lost = {
                 name for name, answers in zip(others, outcomes, strict=True) if not answers
             }
             await asyncio.sleep(PERIOD_S)
 
-    async def _answers(self, address: str) -> bool:
+    async def _is_answering(self, address: str) -> bool:
         try:
             await self._client.call(address, PING, None)
         except SampanError:  # whatever it says, it isn't a manager that works
             return False
         return True
 
-    def by_node(self) -> Mapping[str, bool]:
-        """All managers by their node's id."""
+    def map_reachable(self) -> Mapping[str, bool]:
+        """Return whether each manager is reachable, by node id."""
         return {
             node.id: node.id not in self._lost
             for node in self._store.tables.all(Node)

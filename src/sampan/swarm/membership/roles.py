@@ -20,7 +20,7 @@ from sampan.lib.log import fields
 from sampan.swarm.etcd.members import Roster
 from sampan.swarm.membership.reachability import Reachability
 from sampan.swarm.model import Node
-from sampan.swarm.store.interface import Commit, Store, Update
+from sampan.swarm.store.interface import Store, StoreCommit, Update
 
 log = logging.getLogger(__name__)
 
@@ -43,7 +43,7 @@ class Roles:
                     if node.spec.Role and node.spec.Role != node.role:
                         await self._change(node)
                 await self._tidy()
-                await _news(commits)
+                await _wait_for_node_change(commits)
 
     async def _change(self, node: Node) -> None:
         try:
@@ -61,13 +61,13 @@ class Roles:
 
     async def _demote(self, node: Node) -> None:
         if node.manager is not None:
-            self._members.check_removal(self._reachability.by_node(), node.id)
+            self._members.check_removal(self._reachability.map_reachable(), node.id)
             await self._members.remove(node.manager.member_id)
         await self._store.apply(Update(replace(node, role="worker", manager=None)))
 
     async def hand_over(self) -> None:
         """Let another manager lead. Raises LastManager, LossOfQuorum, NoQuorum."""
-        reachable = self._reachability.by_node()
+        reachable = self._reachability.map_reachable()
         self._members.check_removal(reachable, self._own)
         for node in self._store.tables.all(Node):
             stays = node.spec.Role == "manager" and node.id != self._own
@@ -77,6 +77,7 @@ class Roles:
                 return
 
     async def _tidy(self) -> None:
+        """Remove etcd members that belong to no node, or have had no vote, for PATIENCE_S."""
         known = {node.manager.member_id for node in self._store.tables.all(Node) if node.manager}
         now = asyncio.get_running_loop().time()
         try:
@@ -91,8 +92,8 @@ class Roles:
             log.warning(fields("members not checked", reason=error.message))
 
 
-async def _news(commits: AsyncIterator[Commit]) -> None:
-    """Until a node changed, or the period is over."""
+async def _wait_for_node_change(commits: AsyncIterator[StoreCommit]) -> None:
+    """Wait until a node changes, at most PERIOD_S."""
     try:
         async with asyncio.timeout(PERIOD_S):
             async for commit in commits:

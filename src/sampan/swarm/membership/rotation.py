@@ -1,12 +1,12 @@
-"""The root CA's rotation: `begin` at a manager, the end on the leader.
+"""The root CA's rotation: `begin_rotation` at a manager, the end on the leader.
 
     begin     the cluster gets a next root, and that root's certificate signed by the present one
     meanwhile both roots are trusted, the next one signs (with the cross-signed certificate along);
               every node notices that its certificate is the old root's and renews
     end       when every node has been seen with a certificate of the next root, it becomes the root
 
-An external CA's root has no key here: its server signs (see signing.py). Where the present root is
-such a one, it must also sign the next one.
+An external CA's root has no key here: its server signs (see external_ca.py). If the present root
+is external, it must also sign the next one.
 
 A node that is away holds the rotation up; removing it from the swarm lets it end.
 """
@@ -20,12 +20,12 @@ from sampan.swarm import ca, tokens
 from sampan.swarm.control.cluster import Rotations
 from sampan.swarm.control.refusals import Refused
 from sampan.swarm.membership import defaults
-from sampan.swarm.membership.authority import cluster_of, issuer
-from sampan.swarm.membership.signing import (
+from sampan.swarm.membership.authority import get_cluster, get_issuer_key
+from sampan.swarm.membership.external_ca import (
     ExternalSigner,
     NoExternalCA,
     check_external,
-    urls_for,
+    list_signer_urls,
 )
 from sampan.swarm.model import Cluster, Node
 from sampan.swarm.store.interface import OutOfDate, Store, Update
@@ -34,49 +34,54 @@ from sampan.wire.swarm import SwarmSpec
 log = logging.getLogger(__name__)
 
 
-def changed(cluster: Cluster, version: int, spec: SwarmSpec, rotations: Rotations) -> Cluster:
-    """With another root if the spec asks for one (see rotation.confirm). Raises InvalidArgument."""
-    defaults.check(spec)
+def update_cluster(
+    cluster: Cluster, version: int, spec: SwarmSpec, rotations: Rotations
+) -> Cluster:
+    """Return the cluster with a new spec, new secrets and, if the spec asks for it, a next root
+    (see `confirm`). Raises InvalidArgument.
+    """
+    defaults.check_settings(spec)
     new = replace(cluster, version=version, spec=spec)
-    if is_wanted(cluster, spec):
-        new = begin(new)
+    if is_rotation_wanted(cluster, spec):
+        new = begin_rotation(new)
     if rotations.worker_token:
-        new = replace(new, worker_token_secret=tokens.new_secret())
+        new = replace(new, worker_token_secret=tokens.generate_secret())
     if rotations.manager_token:
-        new = replace(new, manager_token_secret=tokens.new_secret())
+        new = replace(new, manager_token_secret=tokens.generate_secret())
     if not spec.EncryptionConfig.AutoLockManagers:
         return replace(new, unlock_key="")
     if rotations.unlock_key or not cluster.unlock_key:
-        return replace(new, unlock_key=tokens.new_unlock_key())
+        return replace(new, unlock_key=tokens.generate_unlock_key())
     return new
 
 
-def is_wanted(cluster: Cluster, spec: SwarmSpec) -> bool:
-    """Whether a new spec asks for another root, or for another way to sign by the present one."""
+def is_rotation_wanted(cluster: Cluster, spec: SwarmSpec) -> bool:
+    """Return whether a new spec asks for another root, or another way to sign with this one."""
     old, new = cluster.spec.CAConfig, spec.CAConfig
     known = {cluster.ca_certificate, cluster.next_ca_certificate}
-    is_other = bool(new.SigningCACert) and ca.normal(new.SigningCACert) not in known
+    is_other = bool(new.SigningCACert) and ca.normalize(new.SigningCACert) not in known
     gets_key = bool(new.SigningCACert and new.SigningCAKey and not cluster.ca_key)
     return new.ForceRotate != old.ForceRotate or is_other or gets_key
 
 
-def begin(cluster: Cluster) -> Cluster:
-    """With the next root: the one in its spec, or a new one. `next_ca_cross` stays empty where only
-    an external CA can sign it (see `confirm`). Raises InvalidArgument."""
+def begin_rotation(cluster: Cluster) -> Cluster:
+    """Return the cluster with a next root: the spec's, or a new one. `next_ca_cross` stays empty if
+    only an external CA can sign it (see `confirm`). Raises InvalidArgument.
+    """
     given = cluster.spec.CAConfig
     key = ""
     if given.SigningCACert and given.SigningCAKey:
-        root = ca.root_from(given.SigningCACert, given.SigningCAKey)
+        root = ca.parse_root(given.SigningCACert, given.SigningCAKey)
         certificate, key = root.certificate.decode(), root.key.decode()
     elif given.SigningCACert:
-        certificate = ca.normal(given.SigningCACert)
-        if not urls_for(cluster, certificate):
+        certificate = ca.normalize(given.SigningCACert)
+        if not list_signer_urls(cluster, certificate):
             raise NoExternalCA("desired")
     else:
-        root = ca.new_root()
+        root = ca.generate_root()
         certificate, key = root.certificate.decode(), root.key.decode()
     cluster = replace(cluster, spec=replace(cluster.spec, CAConfig=replace(given, SigningCAKey="")))
-    if ca.normal(certificate) == ca.normal(cluster.ca_certificate):
+    if ca.normalize(certificate) == ca.normalize(cluster.ca_certificate):
         return replace(
             cluster, ca_key=key, next_ca_certificate="", next_ca_key="", next_ca_cross=""
         )
@@ -89,15 +94,16 @@ def begin(cluster: Cluster) -> Cluster:
     return replace(cluster, next_ca_certificate=certificate, next_ca_key=key, next_ca_cross=cross)
 
 
-async def with_external_root(spec: SwarmSpec, signer: ExternalSigner) -> tuple[SwarmSpec, str]:
-    """For a new swarm: its external CAs with their certificates, and the root to take ("" without).
-    A server says which one is its own. Raises Refused, SigningFailed."""
+async def fetch_external_root(spec: SwarmSpec, signer: ExternalSigner) -> tuple[SwarmSpec, str]:
+    """Return a new swarm's spec with the certificates of its external CAs, and their root or "".
+    Servers are asked for certificates that aren't given. Raises Refused, SigningFailed.
+    """
     authorities = spec.CAConfig.ExternalCAs or []
     check_external(authorities)
     if not authorities or spec.CAConfig.SigningCACert:
         return spec, ""
     found = [
-        replace(each, CACert=ca.normal(each.CACert or await signer.root_of(each.URL)))
+        replace(each, CACert=ca.normalize(each.CACert or await signer.fetch_root(each.URL)))
         for each in authorities
     ]
     if len({each.CACert for each in found}) > 1:
@@ -105,30 +111,33 @@ async def with_external_root(spec: SwarmSpec, signer: ExternalSigner) -> tuple[S
     return replace(spec, CAConfig=replace(spec.CAConfig, ExternalCAs=found)), found[0].CACert
 
 
-def asking_for(spec: SwarmSpec, root: str) -> SwarmSpec:
+def request_root(spec: SwarmSpec, root: str) -> SwarmSpec:
+    """Return the spec with `root` as the wanted signing certificate."""
     return replace(spec, CAConfig=replace(spec.CAConfig, SigningCACert=root))
 
 
 async def confirm(cluster: Cluster, signer: ExternalSigner) -> Cluster:
-    """What a change of the settings needs of external CAs. Raises NoExternalCA, SigningFailed."""
+    """Check that the needed external CAs answer, and let them sign the next root if need be. Raises
+    NoExternalCA, SigningFailed.
+    """
     present, following = cluster.ca_certificate, cluster.next_ca_certificate
     if not cluster.ca_key:
-        await signer.check(urls_for(cluster, present), present, "current")
+        await signer.check(list_signer_urls(cluster, present), present, "current")
     if following and not cluster.next_ca_key:
-        await signer.check(urls_for(cluster, following), following, "desired")
+        await signer.check(list_signer_urls(cluster, following), following, "desired")
     if not following or cluster.next_ca_cross:
         return cluster
     root = ca.KeyPair(following.encode(), cluster.next_ca_key.encode())
-    cross = ca.normal(await signer.cross_sign(urls_for(cluster, present), present, root))
+    cross = ca.normalize(await signer.cross_sign(list_signer_urls(cluster, present), present, root))
     if not ca.has_name_of(root.certificate, cross.encode()):
         if cluster.spec.CAConfig.SigningCACert:
             raise Refused("the external CA writes the name of the new CA certificate another way")
-        root = ca.named_as(root, cross.encode())
+        root = ca.rename_root(root, cross.encode())
     return replace(cluster, next_ca_certificate=root.certificate.decode(), next_ca_cross=cross)
 
 
-class Rotation:
-    """The leader's part."""
+class RootRotation:
+    """Ends a rotation, on the leader, when all nodes have certificates of the next root."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -141,10 +150,10 @@ class Rotation:
                     await self._finish()
 
     async def _finish(self) -> None:
-        cluster = cluster_of(self._store)
+        cluster = get_cluster(self._store)
         if not cluster.next_ca_certificate:
             return
-        wanted = issuer(cluster)
+        wanted = get_issuer_key(cluster)
         if any(node.tls.issuer_public_key != wanted for node in self._store.tables.all(Node)):
             return
         try:

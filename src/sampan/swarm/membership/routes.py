@@ -7,15 +7,15 @@ from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
 from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent
-from sampan.swarm.etcd.members import Member, Members
+from sampan.swarm.etcd.members import EtcdMember, Members
 from sampan.swarm.membership import documents
-from sampan.swarm.membership.authority import Authority, cluster_of
+from sampan.swarm.membership.authority import Authority, get_cluster
 from sampan.swarm.membership.documents import (
     CertificateRequest,
     Issued,
     ManagerJoin,
     ManagerJoined,
-    Membership,
+    MembershipState,
     Nothing,
     Promotion,
 )
@@ -33,7 +33,7 @@ TURN_S = 20.0  # how long a new manager waits for another one that is just learn
 
 
 class OtherStore(InvalidArgument):
-    """`external`: the swarm's store is, and the caller's wouldn't be; or the other way round."""
+    """The swarm uses an external etcd (`external`) and the caller wouldn't, or the reverse."""
 
     def __init__(self, *, external: bool) -> None:
         super().__init__(
@@ -53,7 +53,7 @@ class MembershipRoutes:
         members: Members | None,
         data_keys: tuple[bytes, ...],
     ) -> None:
-        """`members`: None where the store's etcd isn't the managers' own."""
+        """`members` is None with an external etcd."""
         self._store = store
         self._authority = authority
         self._members = members
@@ -71,8 +71,8 @@ class MembershipRoutes:
         ]
 
     async def _send_root(self, call: PeerCall) -> StreamResponse:
-        """Bytes, not JSON: the token has their digest. The present root only."""
-        return Response(body=cluster_of(self._store).ca_certificate.encode())
+        """Send the present root as plain bytes, whose digest is in the join token."""
+        return Response(body=get_cluster(self._store).ca_certificate.encode())
 
     async def _issue(self, call: PeerCall, request: CertificateRequest) -> Issued:
         address = request.address or call.remote_address
@@ -81,19 +81,21 @@ class MembershipRoutes:
     async def _answer_ping(self, call: PeerCall, _: None) -> Nothing:
         return Nothing()
 
-    async def _describe_membership(self, call: PeerCall, _: None) -> Membership:
+    async def _describe_membership(self, call: PeerCall, _: None) -> MembershipState:
         assert call.certificate is not None
         return await self._authority.membership(call.node_id, call.certificate)
 
     async def _depart(self, node_id: str, _: None) -> Nothing:
-        """The mark that is younger than its session's ends that (see dispatcher/sessions.py)."""
+        """Mark the caller as down; the newer `since_ns` ends its session
+        (dispatcher/sessions.py).
+        """
 
-        def left(node: Node) -> Node:
+        def mark_left(node: Node) -> Node:
             since_ns = node.status.since_ns + 1
             status = replace(node.status, state=NodeState.DOWN, message=LEFT, since_ns=since_ns)
             return replace(node, status=status)
 
-        await update_node(self._store, node_id, left)
+        await update_node(self._store, node_id, mark_left)
         return Nothing()
 
     async def _join(self, node_id: str, wanted: ManagerJoin) -> ManagerJoined:
@@ -102,14 +104,14 @@ class MembershipRoutes:
         member_id = node_id
         initial: dict[str, str] = {}
         if self._members is not None:
-            member_id, initial = await _admitted(self._members, wanted)
+            member_id, initial = await _admit(self._members, wanted)
         manager = Manager(addr=wanted.addr, member_id=member_id, peer_url=wanted.peer_url)
         await update_node(self._store, node_id, lambda node: replace(node, manager=manager))
         return ManagerJoined(
             member_id=member_id,
             initial=initial,
             data_keys=self._data_keys,
-            unlock_key=cluster_of(self._store).unlock_key,
+            unlock_key=get_cluster(self._store).unlock_key,
         )
 
     async def _promote(self, node_id: str, wanted: Promotion) -> Nothing:
@@ -122,11 +124,11 @@ class MembershipRoutes:
         return Nothing()
 
 
-async def _admitted(members: Members, wanted: ManagerJoin) -> tuple[str, dict[str, str]]:
-    """The new member's id, and the others with their peer URLs. Raises NoQuorum."""
+async def _admit(members: Members, wanted: ManagerJoin) -> tuple[str, dict[str, str]]:
+    """Add a member; return its id, and the others' peer URLs by name. Raises NoQuorum."""
     try:
         async with asyncio.timeout(TURN_S):
-            member = await _learner(members, wanted)
+            member = await _add_learner(members, wanted)
         others = await members.list()
     except (TimeoutError, EtcdSilent) as error:
         raise NoQuorum from error
@@ -136,8 +138,8 @@ async def _admitted(members: Members, wanted: ManagerJoin) -> tuple[str, dict[st
     return member.id, initial
 
 
-async def _learner(members: Members, wanted: ManagerJoin) -> Member:
-    """One node learns at a time (etcd's rule): wait for the turn."""
+async def _add_learner(members: Members, wanted: ManagerJoin) -> EtcdMember:
+    """Add a member without a vote, waiting for its turn: etcd takes one at a time."""
     if wanted.fresh:
         for member in await members.list():
             if member.peer_url == wanted.peer_url and member.name:

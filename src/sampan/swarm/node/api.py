@@ -38,7 +38,7 @@ class SwarmApi:
 
     @property
     def control(self) -> Control:
-        """Raises NotManager, WorkerOnly, Locked and others."""
+        """Return the manager's API. Raises NotManager, WorkerOnly, Locked and others."""
         store = self._node.store()
         if self._made is None or self._made[0] is not store:
             control = make_control(
@@ -52,7 +52,7 @@ class SwarmApi:
         await self._node.settle()
 
     async def refresh(self) -> None:
-        """What another manager has just confirmed to somebody is true here too."""
+        """Wait until this manager's replica has all changes that any manager has confirmed."""
         await self.settle()
         with suppress(SampanError):  # no manager: there's nothing to be read
             await self._node.store().refresh()
@@ -69,14 +69,14 @@ class SwarmApi:
             return standing
 
     async def init(self, request: InitRequest) -> str:
-        """Returns when the node has told the swarm of itself, as dockerd does."""
+        """Create a swarm; return the node's id once the node has registered, as dockerd does."""
         node_id = await self._node.init(request)
         with suppress(SampanError):
             await wait_until(lambda: self._is_ready(node_id), READY_S)
         return node_id
 
     def _is_ready(self, node_id: str) -> bool:
-        """It has a state, and its place in the networks that every node is in."""
+        """Return whether the node is ready and has its address in the ingress network."""
         tables = self._node.store().tables
         node = tables.find(Node, node_id)
         if node is None or node.status.state is not NodeState.READY:

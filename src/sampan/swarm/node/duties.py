@@ -1,4 +1,4 @@
-"""What the other subjects of the swarm do on this node, and what they get for it.
+"""The components that run on this node for each of its roles, and their contexts.
 
 `SwarmNode` starts and stops these with the node's role:
 
@@ -13,7 +13,7 @@ from pathlib import Path
 
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.etcd.external import ExternalEtcd
-from sampan.swarm.leader import Component
+from sampan.swarm.leader import SwarmComponent
 from sampan.swarm.peer.client import ManagerCaller, PeerClient
 from sampan.swarm.peer.server import PeerRoute
 from sampan.swarm.store.interface import Store
@@ -29,15 +29,15 @@ class ManagerContext:
 
 @dataclass(frozen=True, slots=True)
 class ManagerSide:
-    """`components` run beside the routes."""
+    """A manager's routes, and the components that run beside them."""
 
     routes: Sequence[PeerRoute] = ()
-    components: Sequence[Component] = ()
+    components: Sequence[SwarmComponent] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class AgentContext:
-    """The managers of `caller` are kept current. `folder` is the agent's own."""
+    """The inputs of an agent. The managers of `caller` are kept current; `folder` is its own."""
 
     node_id: str
     caller: ManagerCaller
@@ -57,8 +57,8 @@ class Duties:
     """
 
     manager: Callable[[ManagerContext], ManagerSide]
-    leader: Callable[[ManagerContext], Sequence[Component]]
-    agent: Callable[[AgentContext], Component]
+    leader: Callable[[ManagerContext], Sequence[SwarmComponent]]
+    agent: Callable[[AgentContext], SwarmComponent]
     leave: Callable[[], Awaitable[None]]
     exchange: Sequence[PeerRoute] = ()
     external: ExternalEtcd | None = None

@@ -11,31 +11,31 @@ import logging
 from collections.abc import Sequence
 
 from sampan.lib.log import fields
-from sampan.swarm.ca import Identity
-from sampan.swarm.membership.addresses import split
-from sampan.swarm.node.identity import NodeIdentity, store_addresses
-from sampan.swarm.peer.credentials import Credentials
-from sampan.swarm.peer.server import PeerRoute, PeerServer, bound
+from sampan.swarm.ca import NodeSubject
+from sampan.swarm.membership.addresses import split_address
+from sampan.swarm.node.identity import NodeIdentity, get_store_addresses
+from sampan.swarm.peer.credentials import NodeCredentials
+from sampan.swarm.peer.server import PeerRoute, PeerServer, bind_listener
 
 log = logging.getLogger(__name__)
 
 AGAIN_S = 30.0
 
 
-class Exchange:
+class ExchangeServer:
     def __init__(
-        self, identity: NodeIdentity, credentials: Credentials, routes: Sequence[PeerRoute]
+        self, identity: NodeIdentity, credentials: NodeCredentials, routes: Sequence[PeerRoute]
     ) -> None:
         self._identity = identity
         self._credentials = credentials
         self._routes = routes
 
     async def run(self) -> None:
-        """Until cancelled. Where the port is taken, this node gives nothing."""
-        host, port = split(store_addresses(self._identity.state)[0])
+        """Serve until cancelled; while the port is taken, try again periodically."""
+        host, port = split_address(get_store_addresses(self._identity.state)[0])
         while True:
             try:
-                listener = bound(host, port or 0)
+                listener = bind_listener(host, port or 0)
                 break
             except OSError as error:
                 log.warning(fields("exchange.not_listening", port=port, why=error))
@@ -48,5 +48,5 @@ class Exchange:
         finally:
             await server.close()
 
-    def _admit(self, identity: Identity) -> Identity | None:
+    def _admit(self, identity: NodeSubject) -> NodeSubject | None:
         return identity if identity.cluster_id == self._identity.state.cluster_id else None

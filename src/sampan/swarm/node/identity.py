@@ -1,16 +1,16 @@
-"""What this node is in the swarm, on disk and in memory, and what follows from it.
+"""This node's identity in the swarm, on disk and in memory.
 
-`NodeIdentity` is the state and the keyring (see membership/files); `Locking` keeps the keyring
-encrypted as the cluster says; `member_settings` are those of the manager's own etcd member.
+`NodeIdentity` is the state and the keyring (see membership/files); `KeyringLock` keeps the keyring
+encrypted as the cluster says; `make_member_settings` are those of the manager's own etcd member.
 """
 
 from msgspec.structs import replace
 
 from sampan.lib.workers import Workers
-from sampan.swarm.etcd.process import MemberSettings, free_port
-from sampan.swarm.membership.addresses import joined, split
-from sampan.swarm.membership.authority import cluster_of
-from sampan.swarm.membership.files import Keyring, NodeFiles, State
+from sampan.swarm.etcd.process import MemberSettings, find_free_port
+from sampan.swarm.membership.addresses import join_address, split_address
+from sampan.swarm.membership.authority import get_cluster
+from sampan.swarm.membership.files import Keyring, MemberState, NodeFiles
 from sampan.swarm.model import Cluster
 from sampan.swarm.store.interface import Store
 
@@ -20,22 +20,23 @@ PEER_PORT_OFFSET = 7946 - 2377  # 7946: a port that swarms have open between nod
 class NodeIdentity:
     """The node's state and keyring on disk and in memory, changed by one call each."""
 
-    def __init__(self, files: NodeFiles, workers: Workers, state: State) -> None:
+    def __init__(self, files: NodeFiles, workers: Workers, state: MemberState) -> None:
         self.files = files
         self.state = state
         self.keyring: Keyring | None = None
         self._workers = workers
 
-    async def save(self, state: State) -> None:
+    async def save(self, state: MemberState) -> None:
         await self._workers.run(self.files.save_state, state)
         self.state = state
 
     async def keep(self, keyring: Keyring) -> None:
+        """Save the keyring, then use it."""
         await self._workers.run(self.files.save_keyring, keyring)
         self.keyring = keyring
 
 
-class Locking:
+class KeyringLock:
     """Encrypts the own keyring as the cluster says now."""
 
     def __init__(self, store: Store, identity: NodeIdentity) -> None:
@@ -50,31 +51,31 @@ class Locking:
                     await self._keep_up()
 
     async def _keep_up(self) -> None:
-        unlock_key, keyring = cluster_of(self._store).unlock_key, self._identity.keyring
+        unlock_key, keyring = get_cluster(self._store).unlock_key, self._identity.keyring
         if keyring is not None and keyring.unlock_key != unlock_key:
             await self._identity.keep(replace(keyring, unlock_key=unlock_key))
 
 
-def store_addresses(state: State) -> tuple[str, str]:
-    """Where a manager's part of the store listens, and where others reach it."""
-    host, port = split(state.advertise)
+def get_store_addresses(state: MemberState) -> tuple[str, str]:
+    """Return the address at which this node's etcd member listens, and the one that others use."""
+    host, port = split_address(state.advertise)
     return (
-        joined(state.listen_host, _store_port(state.listen_port)),
-        joined(host, _store_port(port or 0)),
+        join_address(state.listen_host, _derive_store_port(state.listen_port)),
+        join_address(host, _derive_store_port(port or 0)),
     )
 
 
-def _store_port(port: int) -> int:
+def _derive_store_port(port: int) -> int:
     return (port + PEER_PORT_OFFSET - 1024) % (65536 - 1024) + 1024
 
 
-def member_settings(identity: NodeIdentity) -> MemberSettings:
+def make_member_settings(identity: NodeIdentity) -> MemberSettings:
     state = identity.state
-    peer_listen, peer_advertise = store_addresses(state)
+    peer_listen, peer_advertise = get_store_addresses(state)
     return MemberSettings(
         name=state.node_id,
         data_dir=identity.files.etcd,
-        client_port=free_port(),
+        client_port=find_free_port(),
         peer_listen=peer_listen,
         peer_advertise=peer_advertise,
         joins=not state.founded,

@@ -5,7 +5,7 @@
     server        listens once the replica is there
     leader        components of the one manager that leads
 
-With an external etcd (`duties.external`) there's no member: outside.py has what differs.
+With an external etcd (`duties.external`) there's no member: external_store.py has what differs.
 `run` does all of this until it is cancelled; `ready` says when the store can be used. It may be
 cancelled, or killed, anywhere: `store_joined` in the node's state is set only once the member has
 its vote, and every step before can be done again.
@@ -25,19 +25,19 @@ from sampan.errors import DataLoss, InvalidArgument, SampanError
 from sampan.lib import dataclass as dataclasses
 from sampan.lib.log import fields
 from sampan.lib.workers import Workers
-from sampan.swarm.allocator.subnets import ingress_network
+from sampan.swarm.allocator.subnets import make_ingress_network
 from sampan.swarm.control.nodes import ManagerState
 from sampan.swarm.etcd.backups import Backups, restore
 from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, EtcdSilent
 from sampan.swarm.etcd.external import ExternalStoreThere, OwnStoreThere
 from sampan.swarm.etcd.members import Members, Roster
-from sampan.swarm.etcd.process import EtcdProcess, programs
-from sampan.swarm.etcd.silence import SilentPeers
-from sampan.swarm.etcd.upkeep import Upkeep
-from sampan.swarm.leader import Component, Crew, Leadership, Routine
-from sampan.swarm.membership.addresses import split
-from sampan.swarm.membership.authority import Authority, issuer_facts
-from sampan.swarm.membership.defaults import new_node
+from sampan.swarm.etcd.process import EtcdProcess, find_programs
+from sampan.swarm.etcd.quota import Upkeep
+from sampan.swarm.etcd.silent_peers import SilentPeers
+from sampan.swarm.leader import Crew, Leadership, Routine, SwarmComponent
+from sampan.swarm.membership.addresses import split_address
+from sampan.swarm.membership.authority import Authority, describe_issuer
+from sampan.swarm.membership.defaults import make_node
 from sampan.swarm.membership.documents import (
     JOIN,
     PROMOTION,
@@ -45,22 +45,22 @@ from sampan.swarm.membership.documents import (
     ManagerJoined,
     Promotion,
 )
+from sampan.swarm.membership.external_ca import ExternalSigner
 from sampan.swarm.membership.reachability import Reachability
 from sampan.swarm.membership.roles import Roles
-from sampan.swarm.membership.rotation import Rotation
+from sampan.swarm.membership.rotation import RootRotation
 from sampan.swarm.membership.routes import MembershipRoutes
-from sampan.swarm.membership.signing import ExternalSigner
 from sampan.swarm.model import Cluster, Manager, Node
 from sampan.swarm.node.duties import Duties, ManagerContext
-from sampan.swarm.node.identity import Locking, NodeIdentity, member_settings
-from sampan.swarm.node.outside import Outside
+from sampan.swarm.node.external_store import ExternalStore
+from sampan.swarm.node.identity import KeyringLock, NodeIdentity, make_member_settings
 from sampan.swarm.peer.client import ManagerCaller
-from sampan.swarm.peer.credentials import Credentials
+from sampan.swarm.peer.credentials import NodeCredentials
 from sampan.swarm.peer.methods import PeerMethod, Question, Reply
 from sampan.swarm.peer.server import PeerServer
+from sampan.swarm.store.encryption import ObjectCipher
 from sampan.swarm.store.etcd import EtcdStore
 from sampan.swarm.store.interface import Create, ObjectMissing, Store, update_node
-from sampan.swarm.store.sealing import Sealer
 
 log = logging.getLogger(__name__)
 
@@ -82,20 +82,20 @@ class ManagerRole:
         self,
         *,
         identity: NodeIdentity,
-        credentials: Credentials,
+        credentials: NodeCredentials,
         caller: ManagerCaller,
         duties: Duties,
         workers: Workers,
     ) -> None:
         self.ready = asyncio.Event()
         self.store: EtcdStore | None = None
-        self.process = EtcdProcess(member_settings(identity))
+        self.process = EtcdProcess(make_member_settings(identity))
         self._identity = identity
         self._credentials = credentials
         self._caller = caller
         self._duties = duties
         self._workers = workers
-        self._outside = Outside(duties.external, identity.state) if duties.external else None
+        self._outside = ExternalStore(duties.external, identity.state) if duties.external else None
         if self._outside is not None:
             self._etcd = self._outside.client
         else:
@@ -107,7 +107,7 @@ class ManagerRole:
         self._reachability: Reachability | None = None
 
     async def run(self, listener: socket, *, force_new_cluster: bool = False) -> None:
-        """Until cancelled. `listener` is bound, and closed in the end."""
+        """Start etcd, the replica and the server; serve until cancelled. Closes `listener`."""
         async with AsyncExitStack() as stack:
             stack.callback(listener.close)
             stack.push_async_callback(self._etcd.close)
@@ -118,20 +118,21 @@ class ManagerRole:
             stack.push_async_callback(keeping.stop)
             keeping.start([self.upkeep])  # a full store may be what keeps the rest from working
             store = await self._open_store(stack)
-            stack.callback(self._unready)
+            stack.callback(self._drop_store)
             members = None if self._outside else self._members
             peer_url = self.process.settings.peer_url
-            await found(store, self._identity, members, peer_url)
+            await create_first_objects(store, self._identity, members, peer_url)
             if force_new_cluster:
-                await claim(store, self._identity, self._members, peer_url)
+                await become_only_manager(store, self._identity, self._members, peer_url)
             await self._serve(stack, store, listener)
             self.ready.set()
             await asyncio.get_running_loop().create_future()
 
     def states(self) -> Mapping[str, ManagerState]:
+        """Return each manager's state by node id; empty until this manager serves."""
         if self.store is None or self._leadership is None or self._reachability is None:
             return {}
-        leader, reachable = self._leadership.leader, self._reachability.by_node()
+        leader, reachable = self._leadership.leader, self._reachability.map_reachable()
         return {
             node.id: ManagerState(
                 leads=bool(leader) and node.manager.member_id == leader,
@@ -142,22 +143,24 @@ class ManagerRole:
         }
 
     def reachable(self) -> Mapping[str, bool]:
-        return {} if self._reachability is None else self._reachability.by_node()
+        return {} if self._reachability is None else self._reachability.map_reachable()
 
     async def leave(self, member_id: str) -> None:
         """Take the own member out of the store. Raises NoQuorum, EtcdSilent."""
         await self._roster.remove(member_id)
 
     async def erase(self) -> None:
-        """The last manager leaves: what an external etcd holds of the swarm. Raises EtcdSilent."""
+        """Delete the swarm from an external etcd, when the last manager leaves. Raises
+        EtcdSilent.
+        """
         if self._outside is not None:
             await self._outside.erase()
 
     def check_removal(self, leaving: str) -> None:
-        """Raises LastManager, LossOfQuorum."""
+        """Raise LastManager or LossOfQuorum unless the others can go on without this manager."""
         self._roster.check_removal(self.reachable(), leaving)
 
-    def _unready(self) -> None:
+    def _drop_store(self) -> None:
         self.ready.clear()
         self.store = None
 
@@ -173,7 +176,7 @@ class ManagerRole:
             return
         if self._identity.state.external:
             raise ExternalStoreThere
-        programs()
+        find_programs()
         if force_new_cluster and not settings.has_been_member:
             taken = await restore(self._identity.files.backups, settings)
             log.warning(fields("store restored", snapshot=taken))
@@ -189,17 +192,17 @@ class ManagerRole:
                 await self._workers.run(self._identity.files.forget_store)
             await self._run_etcd(stack, force_new_cluster=force_new_cluster)
             return
-        answer = await self._admitted(settings.peer_url)
+        answer = await self._join_store(settings.peer_url)
         initial = {**answer.initial, settings.name: settings.peer_url}
         self.process.settings = dataclasses.replace(settings, initial=initial)
         await self._run_etcd(stack)
-        await self._persist(PROMOTION, Promotion(member_id=answer.member_id))
+        await self._ask_until_done(PROMOTION, Promotion(member_id=answer.member_id))
         await self._identity.save(replace(self._identity.state, store_joined=True))
 
-    async def _start_outside(self, stack: AsyncExitStack, outside: Outside) -> None:
+    async def _start_outside(self, stack: AsyncExitStack, outside: ExternalStore) -> None:
         identity = self._identity
         if not identity.state.store_joined:
-            await self._admitted("")
+            await self._join_store("")
         await identity.save(replace(identity.state, store_joined=True, external=True))
         keyring = identity.keyring
         await outside.settle(founds=keyring is not None and keyring.founding is not None)
@@ -212,14 +215,14 @@ class ManagerRole:
         )
         stack.push_async_callback(crew.stop)
 
-    async def _admitted(self, peer_url: str) -> ManagerJoined:
-        """Part of the store in the other managers' eyes, with the keys to its objects."""
+    async def _join_store(self, peer_url: str) -> ManagerJoined:
+        """Ask the managers for a place in the store, and save the data keys that they send."""
         wanted = ManagerJoin(
             addr=self._identity.state.advertise,
             peer_url=peer_url,
             fresh=not self.process.settings.has_been_member,
         )
-        answer = await self._persist(JOIN, wanted)
+        answer = await self._ask_until_done(JOIN, wanted)
         keyring = self._identity.keyring
         assert keyring is not None
         await self._identity.keep(
@@ -227,8 +230,10 @@ class ManagerRole:
         )
         return answer
 
-    async def _persist(self, method: PeerMethod[Question, Reply], question: Question) -> Reply:
-        """Ask managers until one does it. Raises InvalidArgument."""
+    async def _ask_until_done(
+        self, method: PeerMethod[Question, Reply], question: Question
+    ) -> Reply:
+        """Repeat a call to the managers until one does it. Raises InvalidArgument."""
         while True:
             try:
                 return await self._caller.ask(method, question)
@@ -241,7 +246,7 @@ class ManagerRole:
     async def _open_store(self, stack: AsyncExitStack) -> EtcdStore:
         keyring = self._identity.keyring
         assert keyring is not None
-        sealer = Sealer(keyring.data_keys)
+        sealer = ObjectCipher(keyring.data_keys)
         node_id = self._identity.state.node_id
         while True:
             try:
@@ -271,16 +276,16 @@ class ManagerRole:
         reachability = Reachability(store, self._caller.client, node_id)
         roles = Roles(store, self._roster, reachability, node_id)
 
-        def leading() -> list[Component]:
-            return [roles, Rotation(store), *self._duties.leader(context)]
+        def make_leader_components() -> list[SwarmComponent]:
+            return [roles, RootRotation(store), *self._duties.leader(context)]
 
         self._reachability = reachability
-        self._leadership = Leadership(self._roster, leading, roles.hand_over)
+        self._leadership = Leadership(self._roster, make_leader_components, roles.hand_over)
         crew = Crew()
         stack.push_async_callback(crew.stop)
-        crew.start([self._leadership, reachability, Locking(store, identity), *side.components])
+        crew.start([self._leadership, reachability, KeyringLock(store, identity), *side.components])
         if self._outside is None:
-            own_port = split(self.process.settings.peer_listen)[1] or 0
+            own_port = split_address(self.process.settings.peer_listen)[1] or 0
             silence = SilentPeers(own_port, self._members.list, self._workers)
             backups = Backups(self._etcd, identity.files.backups, self._workers)
             crew.start([silence, backups])
@@ -288,26 +293,31 @@ class ManagerRole:
         await server.listen(listener)
 
 
-async def found(
+async def create_first_objects(
     store: Store, identity: NodeIdentity, members: Members | None, peer_url: str
 ) -> None:
-    """`members`: of the managers' own etcd, in which this one is reached at `peer_url`."""
+    """After `init`, store the cluster, this node and the ingress network, unless that is done.
+    `members` is None with an external etcd.
+    """
     assert identity.keyring is not None
     cluster = identity.keyring.founding
     if cluster is None:
         return
     if not store.tables.count(Cluster):
-        node = new_node(identity.state.node_id, "manager", identity.state.availability)
+        node = make_node(identity.state.node_id, "manager", identity.state.availability)
         manager = Manager(addr=identity.state.advertise, member_id=identity.state.node_id)
         if members is not None:
             member_id = (await members.status()).member
             manager = replace(manager, member_id=member_id, peer_url=peer_url)
-        node = replace(node, manager=manager, tls=issuer_facts(cluster))
-        await store.apply(Create(cluster), Create(node), Create(ingress_network()))
+        node = replace(node, manager=manager, tls=describe_issuer(cluster))
+        await store.apply(Create(cluster), Create(node), Create(make_ingress_network()))
     await identity.keep(replace(identity.keyring, founding=None))
 
 
-async def claim(store: Store, identity: NodeIdentity, members: Members, peer_url: str) -> None:
+async def become_only_manager(
+    store: Store, identity: NodeIdentity, members: Members, peer_url: str
+) -> None:
+    """After `init --force-new-cluster`, store this node as manager and all others as workers."""
     own, status = identity.state, await members.status()
     if any(one.peer_url != peer_url for one in await members.list()):
         await members.relocate(status.member, peer_url)

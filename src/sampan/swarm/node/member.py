@@ -24,21 +24,21 @@ from sampan.lib.log import fields
 from sampan.lib.workers import Workers
 from sampan.swarm import ca
 from sampan.swarm.leader import Crew, Routine
-from sampan.swarm.membership.addresses import joined, split
+from sampan.swarm.membership.addresses import join_address, split_address
 from sampan.swarm.membership.documents import (
     CERTIFICATE,
     MEMBERSHIP,
     CertificateRequest,
-    Membership,
+    MembershipState,
 )
 from sampan.swarm.membership.files import Keyring
 from sampan.swarm.node.duties import AgentContext, Duties
-from sampan.swarm.node.exchange import Exchange
-from sampan.swarm.node.identity import NodeIdentity, store_addresses
+from sampan.swarm.node.exchange import ExchangeServer
+from sampan.swarm.node.identity import NodeIdentity, get_store_addresses
 from sampan.swarm.node.manager import ManagerRole
-from sampan.swarm.peer.client import ManagerCaller, Managers, PeerClient
-from sampan.swarm.peer.credentials import Credentials
-from sampan.swarm.peer.server import bound
+from sampan.swarm.peer.client import KnownManagers, ManagerCaller, PeerClient
+from sampan.swarm.peer.credentials import NodeCredentials
+from sampan.swarm.peer.server import bind_listener
 
 log = logging.getLogger(__name__)
 
@@ -49,7 +49,7 @@ LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 class MemberRole:
-    """`error` is what `docker info` shows; "" when all is well."""
+    """Runs the agent and, by role, the manager. `docker info` shows `error`; "" if all is well."""
 
     def __init__(self, identity: NodeIdentity, duties: Duties, workers: Workers) -> None:
         self.error = ""
@@ -59,12 +59,12 @@ class MemberRole:
         self._identity = identity
         self._duties = duties
         self._workers = workers
-        self._credentials = Credentials(identity.files.tls)
+        self._credentials = NodeCredentials(identity.files.tls)
         self._client = PeerClient(self._credentials.client)
-        self._caller = ManagerCaller(self._client, Managers(self._known()))
-        self._asked = ManagerCaller(self._client, Managers(self._to_ask()))
+        self._caller = ManagerCaller(self._client, KnownManagers(self._list_managers()))
+        self._asked = ManagerCaller(self._client, KnownManagers(self._list_to_ask()))
         self._agent, self._managing, self._exchange = Crew(), Crew(), Crew()
-        self._renew_at = self._renewal()
+        self._renew_at = self._choose_renewal()
 
     @property
     def _keyring(self) -> Keyring:
@@ -73,22 +73,22 @@ class MemberRole:
 
     @property
     def role(self) -> str:
-        return ca.identity_of(self._keyring.certificate.encode()).role
+        return ca.read_identity(self._keyring.certificate.encode()).role
 
     @property
     def trouble(self) -> str:
-        """Why the own part of the store doesn't run; it may come back by itself."""
+        """Return why the own etcd member doesn't run, or ""; it may come back by itself."""
         return self.manager.process.trouble if self.manager is not None else ""
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Start this node's parts and follow changes of its membership, until cancelled."""
         try:
             if self.role == "manager":
                 self._managing.start([Routine("manager", self._manage)])
             else:
                 await self._workers.run(self._identity.files.forget_store)
                 self._open_exchange()
-            self._agent.start([self._duties.agent(self._agent_context())])
+            self._agent.start([self._duties.agent(self._make_agent_context())])
             while True:
                 await asyncio.sleep(PERIOD_S * CHANCE.uniform(0.8, 1.2))
                 await self._keep_up()
@@ -99,17 +99,19 @@ class MemberRole:
             await self._client.aclose()
 
     def _open_exchange(self) -> None:
-        self._exchange.start([Exchange(self._identity, self._credentials, self._duties.exchange)])
+        self._exchange.start(
+            [ExchangeServer(self._identity, self._credentials, self._duties.exchange)]
+        )
 
-    def _agent_context(self) -> AgentContext:
+    def _make_agent_context(self) -> AgentContext:
         state = self._identity.state
         return AgentContext(
             node_id=state.node_id,
             caller=self._caller,
             folder=self._identity.files.worker,
-            address=split(state.advertise)[0],
+            address=split_address(state.advertise)[0],
             data_path_addr=state.data_path,
-            exchange_addr=store_addresses(state)[1],
+            exchange_addr=get_store_addresses(state)[1],
         )
 
     async def _manage(self) -> None:
@@ -125,21 +127,21 @@ class MemberRole:
         forced, self.force_new_cluster = self.force_new_cluster, False
         listener, self.listener = self.listener, None
         try:
-            listener = listener or bound(state.listen_host, state.listen_port)
+            listener = listener or bind_listener(state.listen_host, state.listen_port)
             await manager.run(listener, force_new_cluster=forced)
         except (SampanError, OSError) as error:
             self.error = error.message if isinstance(error, SampanError) else str(error)
             raise
 
-    def _known(self) -> list[str]:
+    def _list_managers(self) -> list[str]:
         return list(self._identity.state.managers.values())
 
-    def _to_ask(self) -> list[str]:
-        """Other managers; the own one only where there's no other."""
+    def _list_to_ask(self) -> list[str]:
+        """Return the other managers' addresses, or the own one if there is no other."""
         state = self._identity.state
         others = [addr for name, addr in state.managers.items() if name != state.node_id]
         host = LOOPBACK.get(state.listen_host, state.listen_host)
-        return others or [joined(host, state.listen_port)]
+        return others or [join_address(host, state.listen_port)]
 
     async def _keep_up(self) -> None:
         try:
@@ -153,17 +155,17 @@ class MemberRole:
         except (SampanError, OSError) as error:
             log.warning(fields("swarm membership not kept up", reason=error))
 
-    async def _follow(self, membership: Membership) -> None:
+    async def _follow(self, membership: MembershipState) -> None:
         identity = self._identity
         if membership.managers and membership.managers != identity.state.managers:
             await identity.save(replace(identity.state, managers=membership.managers))
-            self._caller.managers.replace(self._known())
-            self._asked.managers.replace(self._to_ask())
+            self._caller.managers.replace(self._list_managers())
+            self._asked.managers.replace(self._list_to_ask())
         keyring = self._keyring
         if membership.roots != keyring.roots:
             await identity.keep(replace(keyring, roots=membership.roots))
             self._credentials.refresh()
-            if self.manager is not None and loses_root(keyring.roots, membership.roots):
+            if self.manager is not None and has_lost_root(keyring.roots, membership.roots):
                 await self._restart_etcd()
         before = self.role
         if before != membership.role or self._must_renew(membership):
@@ -171,21 +173,21 @@ class MemberRole:
         if before != self.role:
             await self._change_role()
 
-    def _must_renew(self, membership: Membership) -> bool:
+    def _must_renew(self, membership: MembershipState) -> bool:
         keyring = self._keyring
-        by_old_root = membership.issuer != _issuer(keyring.roots, keyring.certificate)
+        by_old_root = membership.issuer != _find_issuer_key(keyring.roots, keyring.certificate)
         return by_old_root or datetime.now(UTC) >= self._renew_at
 
     async def _renew(self) -> None:
         keyring, state = self._keyring, self._identity.state
-        key = ca.new_key().decode()
-        csr, address = ca.request(key.encode()).decode(), split(state.advertise)[0]
+        key = ca.generate_key().decode()
+        csr, address = ca.make_request(key.encode()).decode(), split_address(state.advertise)[0]
         issued = await self._asked.ask(CERTIFICATE, CertificateRequest(csr=csr, address=address))
         await self._identity.keep(
             replace(keyring, certificate=issued.certificate, key=key, roots=issued.roots)
         )
         self._credentials.refresh()
-        self._renew_at = self._renewal()
+        self._renew_at = self._choose_renewal()
         log.info(fields("certificate renewed", node=issued.node_id, role=issued.role))
 
     async def _change_role(self) -> None:
@@ -204,25 +206,25 @@ class MemberRole:
         self._open_exchange()
 
     async def _restart_etcd(self) -> None:
-        """It reads the roots at its start only."""
+        """Restart etcd at a random moment: it reads the roots only at its start."""
         await asyncio.sleep(CHANCE.uniform(0, ETCD_RESTART_S))
         if self.manager is not None:
             self.manager.process.restart()
 
-    def _renewal(self) -> datetime:
-        return ca.renew_at(self._keyring.certificate.encode(), CHANCE)
+    def _choose_renewal(self) -> datetime:
+        return ca.choose_renewal(self._keyring.certificate.encode(), CHANCE)
 
 
-def _issuer(roots: str, certificate: str) -> str:
-    """Public key of the root that signed it, of those trusted."""
+def _find_issuer_key(roots: str, certificate: str) -> str:
+    """Return the public key of the trusted root that signed the certificate, or ""."""
     for root in split_roots(roots):
         if ca.is_signed_by(certificate.encode(), root.encode()):
-            return ca.shown(root.encode())[1]
+            return ca.describe_root(root.encode())[1]
     return ""
 
 
-def loses_root(before: str, after: str) -> bool:
-    """A rotation has ended; another one may have brought a new root meanwhile.
+def has_lost_root(before: str, after: str) -> bool:
+    """Return whether a root of `before` is missing in `after`, as when a rotation has ended.
 
     An etcd that still trusts the old root alone would refuse the other managers for good.
     """

@@ -26,19 +26,24 @@ from sampan.swarm.control.cluster import Rotations
 from sampan.swarm.control.nodes import ManagerState
 from sampan.swarm.leader import Crew
 from sampan.swarm.membership import defaults
-from sampan.swarm.membership.addresses import Addresses, Interface
-from sampan.swarm.membership.authority import cluster_of
+from sampan.swarm.membership.addresses import Interface, NodeAddresses
+from sampan.swarm.membership.authority import get_cluster
+from sampan.swarm.membership.external_ca import ExternalSigner
 from sampan.swarm.membership.files import NodeFiles
-from sampan.swarm.membership.rotation import asking_for, changed, confirm, with_external_root
-from sampan.swarm.membership.signing import ExternalSigner
+from sampan.swarm.membership.rotation import (
+    confirm,
+    fetch_external_root,
+    request_root,
+    update_cluster,
+)
 from sampan.swarm.model import Cluster
 from sampan.swarm.node import records
 from sampan.swarm.node.duties import Duties
+from sampan.swarm.node.external_store import check_init
 from sampan.swarm.node.identity import NodeIdentity
-from sampan.swarm.node.joining import Joining, get_certificate
-from sampan.swarm.node.leaving import announce_departure, resign
+from sampan.swarm.node.join import JoinAttempts, obtain_certificate
+from sampan.swarm.node.leave import announce_departure, resign
 from sampan.swarm.node.member import MemberRole
-from sampan.swarm.node.outside import check_init
 from sampan.swarm.node.refusals import (
     AlreadyInSwarm,
     CertificatesExpired,
@@ -50,7 +55,7 @@ from sampan.swarm.node.refusals import (
     NotLocked,
     NotManager,
     WorkerOnly,
-    leaving_manager,
+    refuse_leaving,
 )
 from sampan.swarm.store.interface import Store, Update
 from sampan.wire.swarm import SwarmSpec
@@ -73,8 +78,9 @@ class SwarmNode:
         *,
         advertise: str = "",
     ) -> None:
-        """`interfaces`: those that nodes could be reached by (not the engine's own bridges);
-        `advertise`: the address to tell others where a request names none."""
+        """`interfaces` lists those by which other nodes could reach this one; `advertise` is the
+        address for requests that name none.
+        """
         self._advertise = advertise
         self._files = files
         self._duties = duties
@@ -89,7 +95,7 @@ class SwarmNode:
         self._signer = ExternalSigner(lambda: files.tls if self._identity is not None else None)
 
     async def start(self) -> None:
-        """Take up what was; never fails for the swarm's sake."""
+        """Resume the saved membership or join. Failures are logged and shown, never raised."""
         self._comes_until = asyncio.get_running_loop().time() + WAIT_S
         try:
             state = await self._workers.run(self._files.load_state)
@@ -97,11 +103,13 @@ class SwarmNode:
                 return
             self._identity = NodeIdentity(self._files, self._workers, state)
             if state.join is not None:
-                self._crew.start([Joining(self._attempt_to_join, self._joining_failed, None)])
+                self._crew.start(
+                    [JoinAttempts(self._attempt_to_join, self._note_join_failure, None)]
+                )
             elif await self._workers.run(lambda: self._files.is_locked):
                 self._error = Locked()
             else:
-                await self._take_up("")
+                await self._resume("")
         except SampanError as error:
             log.error(fields("swarm not taken up", reason=error.message))
             self._error = error
@@ -113,47 +121,51 @@ class SwarmNode:
         )
 
     async def close(self) -> None:
-        """The swarm's tasks run on."""
+        """Stop this node's components; its tasks' containers keep running."""
         await self._crew.stop()
 
     # --- joining and leaving
 
     async def init(self, request: InitRequest) -> str:
-        """The node's id. Raises AlreadyInSwarm, InvalidArgument."""
+        """Create a swarm and return the node's id. Raises AlreadyInSwarm, InvalidArgument."""
         async with self._lock:
             if self._identity is not None and not request.ForceNewCluster:
                 raise AlreadyInSwarm
-            choice = defaults.networks(
+            choice = defaults.choose_networks(
                 request.DefaultAddrPool or (), request.SubnetSize, request.DataPathPort
             )
-            where = await self._where(request)
-            defaults.checked_availability(request.Availability)
+            where = await self._resolve_addresses(request)
+            defaults.parse_availability(request.Availability)
             await check_init(self._duties.external, force_new_cluster=request.ForceNewCluster)
             if self._identity is not None:
-                return await self._force(where)
+                return await self._force_new_cluster(where)
             spec = request.Spec
             if request.AutoLockManagers:
                 locking = replace(spec.EncryptionConfig, AutoLockManagers=True)
                 spec = replace(spec, EncryptionConfig=locking)
-            spec, root = await with_external_root(spec, self._signer)
-            cluster = defaults.new_cluster(spec, choice)
+            spec, root = await fetch_external_root(spec, self._signer)
+            cluster = defaults.make_cluster(spec, choice)
             node_id = await self._begin(cluster, where, request.Availability)
             if root:
                 await self._adopt(root)
             return node_id
 
     async def join(self, request: JoinRequest) -> None:
-        """Raises AlreadyInSwarm, InvalidArgument, JoinGoesOn, or what a manager says."""
+        """Join a swarm. Raises AlreadyInSwarm, InvalidArgument, JoinGoesOn, or a manager's
+        error.
+        """
         async with self._lock:
             if self._identity is not None:
                 raise AlreadyInSwarm
-            remotes = records.remotes_of(request)
-            where = await self._where(request, remotes[0])
-            state = records.joiner(request, remotes, where)
+            remotes = records.parse_remotes(request)
+            where = await self._resolve_addresses(request, remotes[0])
+            state = records.make_joiner(request, remotes, where)
             self._identity = NodeIdentity(self._files, self._workers, state)
             await self._identity.save(state)
             self._error = None
-            self._crew.start([Joining(self._attempt_to_join, self._joining_failed, ATTEMPTS)])
+            self._crew.start(
+                [JoinAttempts(self._attempt_to_join, self._note_join_failure, ATTEMPTS)]
+            )
             await wait_until(lambda: self._error is not None or self.is_ready)
             if self._error is not None and self._member is None:
                 failure = self._error
@@ -163,7 +175,9 @@ class SwarmNode:
                 raise JoinGoesOn
 
     async def leave(self, *, force: bool) -> None:
-        """Raises NotInSwarm; Unavailable for a manager, without force."""
+        """Leave the swarm and remove its tasks. Raises NotInSwarm; Unavailable for a manager
+        without `force`.
+        """
         async with self._lock:
             if self._identity is None:
                 raise NotInSwarm
@@ -171,7 +185,7 @@ class SwarmNode:
                 raise LockedLeave
             manager = self._member.manager if self._member else None
             if not force and self._member is not None and self._member.role == "manager":
-                raise leaving_manager(manager.reachable() if manager else {})
+                raise refuse_leaving(manager.reachable() if manager else {})
             if manager is not None and manager.store is not None:
                 with suppress(SampanError):
                     await resign(manager, manager.store, self.node_id)
@@ -182,27 +196,33 @@ class SwarmNode:
             log.info("left the swarm")
 
     async def unlock(self, key: str) -> None:
-        """Raises NotLocked, WrongUnlockKey."""
+        """Decrypt the keyring and resume the membership. Raises NotLocked, WrongUnlockKey."""
         async with self._lock:
             if not isinstance(self._error, Locked):
                 raise NotLocked
-            await self._take_up(key)
+            await self._resume(key)
             self._error = None
             await wait_until(lambda: self.is_ready)
 
     # --- the cluster's settings
 
     async def update(self, spec: SwarmSpec, version: int, rotations: Rotations) -> None:
-        """Raises OutOfDate, InvalidArgument, NoQuorum, Unavailable."""
+        """Store the swarm's new settings. Raises OutOfDate, InvalidArgument, NoQuorum,
+        Unavailable.
+        """
         store = self.store()
-        new = await confirm(changed(cluster_of(store), version, spec, rotations), self._signer)
+        new = await confirm(
+            update_cluster(get_cluster(store), version, spec, rotations), self._signer
+        )
         await store.apply(Update(new))
 
     def cluster(self) -> Cluster:
-        return cluster_of(self.store())
+        return get_cluster(self.store())
 
     def store(self) -> Store:
-        """Raises Unavailable when this node isn't a manager that works, saying why."""
+        """Return the store. Raises Unavailable, with the reason, unless this is a working
+        manager.
+        """
         if self._identity is None:
             raise NotManager
         if isinstance(self._error, Locked | CertificatesExpired):
@@ -218,12 +238,12 @@ class SwarmNode:
 
     @property
     def node_id(self) -> str:
-        """ "" outside of a swarm."""
+        """Return this node's id, or "" outside of a swarm."""
         return self._identity.state.node_id if self._identity else ""
 
     @property
     def is_ready(self) -> bool:
-        """An agent, or a manager with its store."""
+        """Return whether this is a worker, or a manager whose store can be used."""
         if self._member is None:
             return False
         manager = self._member.manager
@@ -233,12 +253,12 @@ class SwarmNode:
         return self._member is not None and not (self.is_ready or self._member.error)
 
     def manager_states(self) -> Mapping[str, ManagerState]:
-        """By node id; empty where this node is no manager."""
+        """Return each manager's state by node id; empty if this node is no manager."""
         manager = self._member.manager if self._member else None
         return manager.states() if manager else {}
 
     def standing(self) -> SwarmStanding:
-        """For /info; without the cluster, which its views add."""
+        """Return the swarm's part of /info, without the cluster."""
         if self._identity is None:
             return SwarmStanding()
         state = self._identity.state
@@ -252,10 +272,10 @@ class SwarmNode:
             error = ""
         manager = self._member.manager if self._member else None
         warnings = list(manager.upkeep.warnings) if manager else []
-        shown = records.shown(state, tables, self._local_state(), error)
+        shown = records.view_standing(state, tables, self._get_local_state(), error)
         return replace(shown, Warnings=warnings or None)
 
-    def _local_state(self) -> str:
+    def _get_local_state(self) -> str:
         if isinstance(self._error, Locked):
             return "locked"
         if self._error is not None or (self._member is not None and self._member.error):
@@ -264,16 +284,18 @@ class SwarmNode:
 
     # --- steps
 
-    async def _where(self, request: InitRequest | JoinRequest, remote: str = "") -> Addresses:
+    async def _resolve_addresses(
+        self, request: InitRequest | JoinRequest, remote: str = ""
+    ) -> NodeAddresses:
         if not request.AdvertiseAddr:
             request = replace(request, AdvertiseAddr=self._advertise)
         return await self._workers.run(
-            lambda: records.where_for(self._interfaces(), request, remote)
+            lambda: records.resolve_addresses(self._interfaces(), request, remote)
         )
 
-    async def _begin(self, cluster: Cluster, where: Addresses, availability: str) -> str:
-        state, keyring = records.founder(cluster, where, availability)
-        listener = records.listener_at(where)
+    async def _begin(self, cluster: Cluster, where: NodeAddresses, availability: str) -> str:
+        state, keyring = records.make_founder(cluster, where, availability)
+        listener = records.open_listener(where)
         try:
             identity = NodeIdentity(self._files, self._workers, state)
             await identity.keep(keyring)
@@ -287,26 +309,26 @@ class SwarmNode:
         return state.node_id
 
     async def _adopt(self, root: str) -> None:
-        """An external CA's root in place of the first one, before anybody joins."""
+        """Rotate a new swarm to an external CA's root; leave the swarm if that fails."""
         try:
             cluster = self.cluster()
-            await self.update(asking_for(cluster.spec, root), cluster.version, Rotations())
+            await self.update(request_root(cluster.spec, root), cluster.version, Rotations())
             await wait_until(lambda: not self.cluster().next_ca_certificate)
         except SampanError:
             await self._forget()
             await self._duties.leave()
             raise
 
-    async def _force(self, where: Addresses) -> str:
-        """A cluster of this manager alone, with all that its member knows."""
+    async def _force_new_cluster(self, where: NodeAddresses) -> str:
+        """Restart this manager as the only one, with the data of its own etcd member."""
         identity = self._identity
         assert identity is not None
         if self._member is None or self._member.role != "manager" or identity.keyring is None:
             self.store()  # says why not
             raise NotManager
         await self._crew.stop()
-        await identity.save(records.moved(identity.state, where))
-        await self._run(records.listener_at(where), force_new_cluster=True)
+        await identity.save(records.make_lone_manager(identity.state, where))
+        await self._run(records.open_listener(where), force_new_cluster=True)
         return identity.state.node_id
 
     async def _run(self, listener: socket | None, *, force_new_cluster: bool = False) -> None:
@@ -322,14 +344,16 @@ class SwarmNode:
             words = member.manager.process.last_words if member.manager else ""
             raise Internal(member.error or f"the swarm's store doesn't start: {words}")
 
-    async def _take_up(self, unlock_key: str) -> None:
-        """Raises WrongUnlockKey, DataLoss, CertificatesExpired."""
+    async def _resume(self, unlock_key: str) -> None:
+        """Load the keyring and start the member. Raises WrongUnlockKey, DataLoss,
+        CertificatesExpired.
+        """
         identity = self._identity
         assert identity is not None
         keyring = await self._workers.run(self._files.load_keyring, unlock_key)
         if keyring is None:
             raise Internal("the node's certificate is missing")
-        if ca.expires_at(keyring.certificate.encode()) < datetime.now(UTC):
+        if ca.read_expiry(keyring.certificate.encode()) < datetime.now(UTC):
             raise CertificatesExpired
         await self._workers.run(self._files.expose, keyring)
         identity.keyring = keyring
@@ -337,13 +361,13 @@ class SwarmNode:
         self._crew.start([self._member])
 
     async def _attempt_to_join(self) -> None:
-        """Raises what a manager says, Unavailable."""
+        """Get a certificate and start the member. Raises Unavailable, or a manager's error."""
         assert self._identity is not None
-        await get_certificate(self._identity)
+        await obtain_certificate(self._identity)
         self._member = MemberRole(self._identity, self._duties, self._workers)
         self._crew.start([self._member])
 
-    def _joining_failed(self, error: SampanError) -> None:
+    def _note_join_failure(self, error: SampanError) -> None:
         self._error = error
 
     async def _forget(self) -> None:

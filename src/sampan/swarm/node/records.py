@@ -10,20 +10,20 @@ from msgspec.structs import replace
 from sampan.errors import Internal, InvalidArgument, SystemFailed
 from sampan.swarm import ca, tokens
 from sampan.swarm.membership import addresses, defaults
-from sampan.swarm.membership.addresses import Addresses, Interface
-from sampan.swarm.membership.authority import node_id_for, signed
-from sampan.swarm.membership.files import Keyring, PendingJoin, State
+from sampan.swarm.membership.addresses import Interface, NodeAddresses
+from sampan.swarm.membership.authority import derive_node_id, issue_certificate
+from sampan.swarm.membership.files import Keyring, MemberState, PendingJoin
 from sampan.swarm.model import Cluster, Node
-from sampan.swarm.peer.server import bound
-from sampan.swarm.store.sealing import new_data_key
+from sampan.swarm.peer.server import bind_listener
+from sampan.swarm.store.encryption import generate_data_key
 from sampan.swarm.store.tables import Tables
 from sampan.wire.swarm_views import InitRequest, JoinRequest, Peer, SwarmStanding
 
 
-def where_for(
+def resolve_addresses(
     interfaces: Sequence[Interface], request: InitRequest | JoinRequest, remote: str = ""
-) -> Addresses:
-    """Blocking. With a `remote` to join at, the address that leads there is the default.
+) -> NodeAddresses:
+    """Resolve a request's addresses; by default advertise the one that leads to `remote`. Blocks.
 
     Raises InvalidArgument.
     """
@@ -37,23 +37,25 @@ def where_for(
     if where.advertise:
         return where
     try:
-        own = addresses.local_towards(remote)
+        own = addresses.find_source_address(remote)
     except gaierror as error:
         raise InvalidArgument(f"{remote} can't be reached: lookup: no such host") from error
     except OSError as error:
         why = SystemFailed(error).message
         raise InvalidArgument(f"{remote} can't be reached: {why}") from error
-    shown = addresses.joined(own, where.listen_port)
-    return Addresses(where.listen_host, where.listen_port, shown, where.data_path or own)
+    shown = addresses.join_address(own, where.listen_port)
+    return NodeAddresses(where.listen_host, where.listen_port, shown, where.data_path or own)
 
 
-def founder(cluster: Cluster, where: Addresses, availability: str) -> tuple[State, Keyring]:
-    """Of the first manager, whose certificate is signed right here."""
-    key = ca.new_key().decode()
-    csr = ca.request(key.encode()).decode()
-    node_id = node_id_for(csr)
+def make_founder(
+    cluster: Cluster, where: NodeAddresses, availability: str
+) -> tuple[MemberState, Keyring]:
+    """Return state and keyring of a swarm's first manager, signing its certificate."""
+    key = ca.generate_key().decode()
+    csr = ca.make_request(key.encode()).decode()
+    node_id = derive_node_id(csr)
     state = replace(
-        _state(where),
+        _make_state(where),
         node_id=node_id,
         cluster_id=cluster.id,
         role="manager",
@@ -63,38 +65,40 @@ def founder(cluster: Cluster, where: Addresses, availability: str) -> tuple[Stat
         availability=availability,
     )
     keyring = Keyring(
-        certificate=signed(cluster, node_id, "manager", csr, where.advertise_host),
+        certificate=issue_certificate(cluster, node_id, "manager", csr, where.advertise_host),
         key=key,
         roots=cluster.ca_certificate,
-        data_keys=(new_data_key(),),
+        data_keys=(generate_data_key(),),
         unlock_key=cluster.unlock_key,
         founding=cluster,
     )
     return state, keyring
 
 
-def remotes_of(request: JoinRequest) -> tuple[str, ...]:
-    """Raises InvalidArgument."""
-    found = tuple(addresses.remote(text) for text in request.RemoteAddrs or ())
+def parse_remotes(request: JoinRequest) -> tuple[str, ...]:
+    """Check a request to join, and return its managers' addresses. Raises InvalidArgument."""
+    found = tuple(addresses.parse_remote(text) for text in request.RemoteAddrs or ())
     if not found:
         raise InvalidArgument("at least 1 RemoteAddr is required to join")
     tokens.parse_token(request.JoinToken)
     return found
 
 
-def joiner(request: JoinRequest, remotes: tuple[str, ...], where: Addresses) -> State:
-    """Raises InvalidArgument."""
+def make_joiner(
+    request: JoinRequest, remotes: tuple[str, ...], where: NodeAddresses
+) -> MemberState:
+    """Return the state of a node that is about to join, with a new key. Raises InvalidArgument."""
     pending = PendingJoin(
         remotes=remotes,
         token=request.JoinToken,
-        availability=defaults.checked_availability(request.Availability),
-        key=ca.new_key().decode(),
+        availability=defaults.parse_availability(request.Availability),
+        key=ca.generate_key().decode(),
     )
-    return replace(_state(where), join=pending, managers={text: text for text in remotes})
+    return replace(_make_state(where), join=pending, managers={text: text for text in remotes})
 
 
-def moved(state: State, where: Addresses) -> State:
-    """Of the manager that goes on alone, maybe from another address."""
+def make_lone_manager(state: MemberState, where: NodeAddresses) -> MemberState:
+    """Return the state of a manager that goes on alone, maybe at another address."""
     return replace(
         state,
         listen_host=where.listen_host,
@@ -106,12 +110,16 @@ def moved(state: State, where: Addresses) -> State:
     )
 
 
-def shown(state: State, tables: Tables | None, local_state: str, error: str) -> SwarmStanding:
-    """Without the cluster. `tables`: of a manager that works."""
+def view_standing(
+    state: MemberState, tables: Tables | None, local_state: str, error: str
+) -> SwarmStanding:
+    """Return the swarm's part of /info without the cluster. `tables` is None except on a
+    manager.
+    """
     nodes = tables.all(Node) if tables else ()
     return SwarmStanding(
         NodeID=state.node_id,
-        NodeAddr=addresses.split(state.advertise)[0] if state.advertise else "",
+        NodeAddr=addresses.split_address(state.advertise)[0] if state.advertise else "",
         LocalNodeState=local_state,
         ControlAvailable=tables is not None,
         Error=error,
@@ -124,8 +132,8 @@ def shown(state: State, tables: Tables | None, local_state: str, error: str) -> 
     )
 
 
-def _state(where: Addresses) -> State:
-    return State(
+def _make_state(where: NodeAddresses) -> MemberState:
+    return MemberState(
         listen_host=where.listen_host,
         listen_port=where.listen_port,
         advertise=where.advertise,
@@ -133,11 +141,11 @@ def _state(where: Addresses) -> State:
     )
 
 
-def listener_at(where: Addresses) -> socket:
-    """Raises Internal."""
+def open_listener(where: NodeAddresses) -> socket:
+    """Return a socket that listens at the node's address. Raises Internal."""
     try:
-        return bound(where.listen_host, where.listen_port)
+        return bind_listener(where.listen_host, where.listen_port)
     except OSError as error:
-        at = addresses.joined(where.listen_host, where.listen_port)
+        at = addresses.join_address(where.listen_host, where.listen_port)
         why = SystemFailed(error).message  # socket's own text has Python's addresses in it
         raise Internal(f"listen tcp {at}: bind: {why}") from error

@@ -1,4 +1,4 @@
-"""Why this node can't do what was asked of it as a member of a swarm, in dockerd's words."""
+"""A node's refusals of requests about its membership, in dockerd's words."""
 
 from collections.abc import Mapping
 
@@ -88,8 +88,10 @@ class ManagerLeaves(Unavailable):
         )
 
 
-def leaving_manager(reachable: Mapping[str, bool]) -> ManagerLeaves:
-    """`reachable`: all managers; empty when that isn't known."""
+def refuse_leaving(reachable: Mapping[str, bool]) -> ManagerLeaves:
+    """Return the error for a manager that leaves without force. `reachable` may be empty:
+    unknown.
+    """
     here, all_of_them = sum(reachable.values()), len(reachable)
     if all_of_them == here == 1:
         return ManagerLeaves(

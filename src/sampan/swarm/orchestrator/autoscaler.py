@@ -9,36 +9,36 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
-from sampan.swarm.agent.metering import PERIOD_NS
+from sampan.swarm.agent.load_meter import PERIOD_NS
 from sampan.swarm.model import Service, Task, TaskStatus
-from sampan.swarm.orchestrator.policies import replicas_of
+from sampan.swarm.orchestrator.policies import get_replicas
 from sampan.swarm.orchestrator.rollout import GOING_ON
-from sampan.swarm.orchestrator.scaling import CPU, REQUESTS, Loads, Scaling, decide
+from sampan.swarm.orchestrator.scaling import CPU, REQUESTS, Loads, Scaling, decide_replicas
 from sampan.swarm.orchestrator.tasks import is_wanted
 from sampan.swarm.orchestrator.update import STOPPED
 from sampan.swarm.reconciler import Group, Reconciler
+from sampan.swarm.service_labels import find_scaling, set_replicas
 from sampan.swarm.states import TaskState
-from sampan.swarm.store.interface import Action, Event, Update
-from sampan.swarm.wishes import scaling_of, with_replicas
+from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
 
 
 class Autoscaler(Reconciler[str]):
-    """Keys are ids of services."""
+    """Adjusts the replicas of services. Keys are ids of services."""
 
     def seed(self) -> Iterator[str]:
-        return (service.id for service in self.tables.all(Service) if scaling_of(service.spec))
+        return (service.id for service in self.tables.all(Service) if find_scaling(service.spec))
 
-    def keys(self, event: Event) -> Iterable[str]:
+    def keys(self, event: StoreEvent) -> Iterable[str]:
         item, old = event.item, event.old
-        if isinstance(item, Service) and event.action != Action.REMOVED:
-            return (item.id,) if scaling_of(item.spec) else ()
+        if isinstance(item, Service) and event.action != StoreAction.REMOVED:
+            return (item.id,) if find_scaling(item.spec) else ()
         if isinstance(item, Task) and item.metered and isinstance(old, Task):
-            return (item.service_id,) if _loads(item) != _loads(old) else ()
+            return (item.service_id,) if _get_loads(item) != _get_loads(old) else ()
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
         service = self.tables.find(Service, key)
-        scaling = scaling_of(service.spec) if service else None
+        scaling = find_scaling(service.spec) if service else None
         if service is None or scaling is None:
             return
         now_ns = self.clock.now_ns()
@@ -50,19 +50,23 @@ class Autoscaler(Reconciler[str]):
         if service.update_state in GOING_ON | STOPPED:
             return
         running = [task.status for task in wanted if task.status.state == TaskState.RUNNING]
-        count = replicas_of(service.spec)
-        chosen, status = decide(scaling, count, _all(scaling, running), service.scaling, now_ns)
+        count = get_replicas(service.spec)
+        chosen, status = decide_replicas(
+            scaling, count, _collect_loads(scaling, running), service.scaling, now_ns
+        )
         if chosen != count or status != service.scaling:
-            spec = with_replicas(service.spec, chosen)
+            spec = set_replicas(service.spec, chosen)
             yield [Update(msgspec.structs.replace(service, spec=spec, scaling=status))]
 
 
-def _loads(task: Task) -> tuple[int | None, int | None]:
+def _get_loads(task: Task) -> tuple[int | None, int | None]:
     return task.status.cpu, task.status.requests
 
 
-def _all(scaling: Scaling, running: Sequence[TaskStatus]) -> Loads:
-    """Nothing until each task has been measured. Nodes of an older version don't count requests."""
+def _collect_loads(scaling: Scaling, running: Sequence[TaskStatus]) -> Loads:
+    """Return the running tasks' loads by unit; nothing until all have been measured. Older nodes
+    don't count requests.
+    """
     found = {
         CPU: [status.cpu for status in running if status.cpu is not None],
         REQUESTS: [status.requests for status in running if status.requests is not None],

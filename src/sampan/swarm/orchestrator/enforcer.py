@@ -12,32 +12,32 @@ import msgspec
 from sampan.swarm.model import Node, Task, TaskStatus
 from sampan.swarm.orchestrator.tasks import (
     DRAIN,
-    by_age,
+    affects_placement,
+    can_run_on,
     is_on_node,
     is_wanted,
-    matters_to_placement,
-    may_run_there,
+    sort_by_age,
 )
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.scheduler.resources import Amounts
 from sampan.swarm.states import TaskState
-from sampan.swarm.store.interface import Action, Event, Update
+from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
 
 MESSAGE = "task rejected by constraint enforcer"
 ERROR = "assigned node no longer meets constraints"
 
 
 class ConstraintEnforcer(Reconciler[str]):
-    """Keys are ids of nodes."""
+    """Rejects tasks that no longer fit their node. Keys are ids of nodes."""
 
     def seed(self) -> Iterator[str]:
         return (node.id for node in self.tables.all(Node))
 
-    def keys(self, event: Event) -> Iterable[str]:
+    def keys(self, event: StoreEvent) -> Iterable[str]:
         item = event.item
-        if not isinstance(item, Node) or event.action == Action.REMOVED:
+        if not isinstance(item, Node) or event.action == StoreAction.REMOVED:
             return ()
-        return (item.id,) if matters_to_placement(event) else ()
+        return (item.id,) if affects_placement(event) else ()
 
     def plan(self, key: str) -> Iterable[Group]:
         node = self.tables.find(Node, key)
@@ -45,16 +45,16 @@ class ConstraintEnforcer(Reconciler[str]):
             return
         left = Amounts.of(node.description.resources)
         known = bool(left.nano_cpus and left.memory_bytes)  # a node that hasn't described itself
-        for task in by_age(self.tables.tasks_on(key)):
+        for task in sort_by_age(self.tables.tasks_on(key)):
             if not is_wanted(task) or not is_on_node(task):
                 continue
             wanted = Amounts.of_task(task)
-            if may_run_there(task.spec, node) and (not known or left.covers(wanted)):
+            if can_run_on(task.spec, node) and (not known or left.covers(wanted)):
                 left.take(wanted)
             else:
-                yield [Update(msgspec.structs.replace(task, status=self._rejected(task)))]
+                yield [Update(msgspec.structs.replace(task, status=self._make_rejection(task)))]
 
-    def _rejected(self, task: Task) -> TaskStatus:
+    def _make_rejection(self, task: Task) -> TaskStatus:
         return msgspec.structs.replace(
             task.status,
             state=TaskState.REJECTED,

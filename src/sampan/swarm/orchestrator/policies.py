@@ -1,4 +1,4 @@
-"""What a service's spec means where it is silent: modes, counts and policies with their defaults.
+"""Reads a service's modes, counts and policies from its spec, with their defaults.
 
 Specs are kept as given; whoever reads one of these members reads it through here. Defaults are
 Docker's: 1 replica; restart on any condition after 5 s, without limit; updates one by one, stop
@@ -53,7 +53,7 @@ class Order(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class RestartPolicy:
+class TaskRestartPolicy:
     condition: Condition = Condition.ANY
     delay_ns: int = RESTART_DELAY_NS
     max_attempts: int = 0  # 0: any number
@@ -72,7 +72,7 @@ class Rollout:
     order: Order = Order.STOP_FIRST
 
 
-def mode_of(spec: ServiceSpec) -> Mode:
+def get_mode(spec: ServiceSpec) -> Mode:
     mode = spec.Mode
     if mode.Global is not None:
         return Mode.GLOBAL
@@ -84,17 +84,17 @@ def mode_of(spec: ServiceSpec) -> Mode:
 
 
 def is_job(service: Service) -> bool:
-    return mode_of(service.spec) in JOBS
+    return get_mode(service.spec) in JOBS
 
 
-def replicas_of(spec: ServiceSpec) -> int:
+def get_replicas(spec: ServiceSpec) -> int:
     replicated = spec.Mode.Replicated
     asked = replicated.Replicas if replicated else None
     return 1 if asked is None else asked
 
 
-def job_counts(spec: ServiceSpec) -> tuple[int, int]:
-    """At most so many at once, and so many completions in all."""
+def get_job_counts(spec: ServiceSpec) -> tuple[int, int]:
+    """Return how many tasks of a job may run at once, and how many must complete in all."""
     job = spec.Mode.ReplicatedJob
     at_once = job.MaxConcurrent if job else None
     in_all = job.TotalCompletions if job else None
@@ -103,11 +103,11 @@ def job_counts(spec: ServiceSpec) -> tuple[int, int]:
     return at_once or in_all, in_all
 
 
-def restart_policy(spec: TaskSpec) -> RestartPolicy:
+def get_restart_policy(spec: TaskSpec) -> TaskRestartPolicy:
     asked = spec.RestartPolicy
     if asked is None:
-        return RestartPolicy()
-    return RestartPolicy(
+        return TaskRestartPolicy()
+    return TaskRestartPolicy(
         condition=Condition(asked.Condition or Condition.ANY),
         delay_ns=RESTART_DELAY_NS if asked.Delay is None else asked.Delay,
         max_attempts=asked.MaxAttempts or 0,
@@ -115,7 +115,7 @@ def restart_policy(spec: TaskSpec) -> RestartPolicy:
     )
 
 
-def rollout(asked: UpdatePolicy | None) -> Rollout:
+def get_rollout(asked: UpdatePolicy | None) -> Rollout:
     if asked is None:
         return Rollout()
     return Rollout(
@@ -128,20 +128,20 @@ def rollout(asked: UpdatePolicy | None) -> Rollout:
     )
 
 
-def placement_of(spec: TaskSpec) -> PlacementRules:
+def get_placement(spec: TaskSpec) -> PlacementRules:
     return spec.Placement or PlacementRules()
 
 
-def networks_of(spec: ServiceSpec) -> list[NetworkAttachmentConfig]:
-    """Of its tasks; old clients give them beside the template."""
+def list_networks(spec: ServiceSpec) -> list[NetworkAttachmentConfig]:
+    """Return the networks of the service's tasks; old clients give them beside the template."""
     return spec.TaskTemplate.Networks or spec.Networks or []
 
 
-def ports_of(spec: ServiceSpec) -> list[PortConfig]:
+def list_ports(spec: ServiceSpec) -> list[PortConfig]:
     return (spec.EndpointSpec.Ports or []) if spec.EndpointSpec else []
 
 
-def endpoint_mode(spec: ServiceSpec) -> str:
+def get_endpoint_mode(spec: ServiceSpec) -> str:
     return (spec.EndpointSpec.Mode if spec.EndpointSpec else "") or "vip"
 
 
@@ -149,10 +149,10 @@ def is_ingress(port: PortConfig) -> bool:
     return (port.PublishMode or INGRESS) == INGRESS
 
 
-def publishes(spec: ServiceSpec) -> bool:
+def has_ingress_ports(spec: ServiceSpec) -> bool:
     """Return whether the service publishes a port in the routing mesh."""
-    return any(map(is_ingress, ports_of(spec)))
+    return any(map(is_ingress, list_ports(spec)))
 
 
-def protocol_of(port: PortConfig) -> str:
+def get_protocol(port: PortConfig) -> str:
     return port.Protocol or "tcp"

@@ -1,4 +1,4 @@
-"""What is cleared away: tasks to be removed, old tasks of a slot, tasks of lost nodes.
+"""The reapers: they remove unwanted tasks and old history, and orphan the tasks of lost nodes.
 
     ServiceRemoval   a service is gone: its tasks are desired remove
     TaskReaper       desired remove, and nothing of it is left on a node: deleted; so is a task that
@@ -15,19 +15,19 @@ import msgspec
 
 from sampan.lib.clock import NANOS
 from sampan.swarm.model import Cluster, Node, Service, Task, TaskStatus
-from sampan.swarm.orchestrator.policies import is_job, restart_policy
+from sampan.swarm.orchestrator.policies import get_restart_policy, is_job
 from sampan.swarm.orchestrator.tasks import (
-    by_age,
-    desire,
-    ended,
+    get_iteration,
+    has_task_ended,
     is_on_node,
     is_wanted,
-    iteration_of,
+    plan_desired,
+    sort_by_age,
 )
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.interface import Action, Event, Remove, Update
-from sampan.swarm.store.tables import Place, Tables, place_of
+from sampan.swarm.store.interface import Remove, StoreAction, StoreEvent, Update
+from sampan.swarm.store.tables import Place, Tables, get_place
 
 HISTORY = 5
 ORPHANED_AFTER_NS = 24 * 3600 * NANOS
@@ -36,16 +36,16 @@ NODE_LOST = "Task belonged to a node that has been down for too long"
 
 
 class ServiceRemoval(Reconciler[str]):
-    """Keys are ids of services that may be gone."""
+    """Marks the tasks of removed services for removal. Keys are ids of services."""
 
     def seed(self) -> Iterable[str]:
         return {task.service_id for task in self.tables.all(Task) if task.service_id}
 
-    def keys(self, event: Event) -> Iterable[str]:
+    def keys(self, event: StoreEvent) -> Iterable[str]:
         item = event.item
         if isinstance(item, Service):
-            return (item.id,) if event.action == Action.REMOVED else ()
-        if isinstance(item, Task) and event.action == Action.CREATED and item.service_id:
+            return (item.id,) if event.action == StoreAction.REMOVED else ()
+        if isinstance(item, Task) and event.action == StoreAction.CREATED and item.service_id:
             # made by somebody who hadn't heard yet
             return () if self.tables.find(Service, item.service_id) else (item.service_id,)
         return ()
@@ -53,29 +53,29 @@ class ServiceRemoval(Reconciler[str]):
     def plan(self, key: str) -> Iterable[Group]:
         if self.tables.find(Service, key) is not None:
             return []
-        return [desire(task, TaskState.REMOVE) for task in self.tables.tasks_of(key)]
+        return [plan_desired(task, TaskState.REMOVE) for task in self.tables.tasks_of(key)]
 
 
 class TaskReaper(Reconciler[str]):
-    """Keys are ids of tasks."""
+    """Deletes tasks that have nothing left on a node. Keys are ids of tasks."""
 
     def seed(self) -> Iterator[str]:
-        return (task.id for task in self.tables.all(Task) if _may_go(task))
+        return (task.id for task in self.tables.all(Task) if _can_delete(task))
 
-    def keys(self, event: Event) -> Iterable[str]:
+    def keys(self, event: StoreEvent) -> Iterable[str]:
         item = event.item
-        if isinstance(item, Task) and event.action != Action.REMOVED and _may_go(item):
+        if isinstance(item, Task) and event.action != StoreAction.REMOVED and _can_delete(item):
             return (item.id,)
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
         task = self.tables.find(Task, key)
-        return [[Remove(task)]] if task is not None and _may_go(task) else []
+        return [[Remove(task)]] if task is not None and _can_delete(task) else []
 
 
-def _may_go(task: Task) -> bool:
+def _can_delete(task: Task) -> bool:
     if not task.service_id:  # a plain container's place in a network
-        return ended(task)
+        return has_task_ended(task)
     if task.desired_state >= TaskState.SHUTDOWN and task.status.state < TaskState.ASSIGNED:
         return True  # nobody would ever end it, and there's nothing to remember of it
     return task.desired_state == TaskState.REMOVE and not is_on_node(task)
@@ -83,42 +83,46 @@ def _may_go(task: Task) -> bool:
 
 class HistoryReaper(Reconciler[Place]):
     def seed(self) -> Iterable[Place]:
-        return {place_of(task) for task in self.tables.all(Task)}
+        return {get_place(task) for task in self.tables.all(Task)}
 
-    def keys(self, event: Event) -> Iterable[Place]:
+    def keys(self, event: StoreEvent) -> Iterable[Place]:
         item = event.item
         if isinstance(item, Cluster):
-            return self.seed() if _limit_changed(event) else ()
-        if not isinstance(item, Task) or event.action == Action.REMOVED or not item.service_id:
+            return self.seed() if _has_new_limit(event) else ()
+        if not isinstance(item, Task) or event.action == StoreAction.REMOVED or not item.service_id:
             return ()
-        return (place_of(item),) if event.action == Action.CREATED or ended(item) else ()
+        return (
+            (get_place(item),)
+            if event.action == StoreAction.CREATED or has_task_ended(item)
+            else ()
+        )
 
     def plan(self, key: Place) -> Iterable[Group]:
         service = self.tables.find(Service, key[0])
-        limit = history_limit(self.tables)
+        limit = get_history_limit(self.tables)
         if service is None or limit < 0:
             return []
-        attempts = restart_policy(service.spec.TaskTemplate).max_attempts
+        attempts = get_restart_policy(service.spec.TaskTemplate).max_attempts
         if attempts:
             limit = max(limit, attempts + 1)
         # of a job with a schedule only the last run: those before it are counted as such (jobs.py)
-        run = iteration_of(service) if is_job(service) else None
+        run = get_iteration(service) if is_job(service) else None
         slot = [task for task in self.tables.tasks_at(key) if task.job_iteration == run]
         surplus = len(slot) - limit
         if surplus <= 0:
             return []
-        old = by_age(task for task in slot if not is_wanted(task) and not is_on_node(task))
+        old = sort_by_age(task for task in slot if not is_wanted(task) and not is_on_node(task))
         return [[Remove(task)] for task in old[:surplus]]
 
 
-def history_limit(tables: Tables) -> int:
-    """Tasks that are remembered in each place; below 0: all."""
+def get_history_limit(tables: Tables) -> int:
+    """Return how many tasks are remembered in each slot; below 0 means all."""
     cluster = tables.cluster
     asked = cluster.spec.Orchestration.TaskHistoryRetentionLimit if cluster else None
     return HISTORY if asked is None else asked
 
 
-def _limit_changed(event: Event) -> bool:
+def _has_new_limit(event: StoreEvent) -> bool:
     old, new = event.old, event.item
     if not isinstance(old, Cluster) or not isinstance(new, Cluster):
         return True
@@ -126,17 +130,17 @@ def _limit_changed(event: Event) -> bool:
 
 
 class OrphanReaper(Reconciler[str]):
-    """Keys are ids of nodes."""
+    """Marks the tasks of lost nodes as orphaned. Keys are ids of nodes."""
 
     def seed(self) -> Iterable[str]:
         return {task.node_id for task in self.tables.all(Task) if task.node_id}
 
-    def keys(self, event: Event) -> Iterable[str]:
+    def keys(self, event: StoreEvent) -> Iterable[str]:
         item = event.item
         if isinstance(item, Node):
             down = item.status.state == NodeState.DOWN
-            return (item.id,) if down or event.action == Action.REMOVED else ()
-        if isinstance(item, Task) and event.action != Action.REMOVED and is_on_node(item):
+            return (item.id,) if down or event.action == StoreAction.REMOVED else ()
+        if isinstance(item, Task) and event.action != StoreAction.REMOVED and is_on_node(item):
             # placed there by somebody who hadn't heard yet
             return () if self.tables.find(Node, item.node_id) else (item.node_id,)
         return ()
@@ -154,9 +158,15 @@ class OrphanReaper(Reconciler[str]):
             message = NODE_LOST
         for task in self.tables.tasks_on(key):
             if is_on_node(task):
-                yield [Update(msgspec.structs.replace(task, status=self._orphaned(task, message)))]
+                yield [
+                    Update(
+                        msgspec.structs.replace(
+                            task, status=self._make_orphan_status(task, message)
+                        )
+                    )
+                ]
 
-    def _orphaned(self, task: Task, message: str) -> TaskStatus:
+    def _make_orphan_status(self, task: Task, message: str) -> TaskStatus:
         return msgspec.structs.replace(
             task.status,
             state=TaskState.ORPHANED,

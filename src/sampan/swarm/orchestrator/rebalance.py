@@ -10,35 +10,37 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from sampan.swarm.model import Node, Service, Task
-from sampan.swarm.orchestrator.balance import moves
-from sampan.swarm.orchestrator.policies import Mode, mode_of, replicas_of
+from sampan.swarm.orchestrator.balance import choose_moves
+from sampan.swarm.orchestrator.policies import Mode, get_mode, get_replicas
 from sampan.swarm.orchestrator.rollout import GOING_ON
-from sampan.swarm.orchestrator.tasks import is_invalid, is_wanted, matters_to_placement
+from sampan.swarm.orchestrator.tasks import affects_placement, is_unusable, is_wanted
 from sampan.swarm.orchestrator.update import STOPPED
 from sampan.swarm.reconciler import Group, Reconciler
+from sampan.swarm.service_labels import get_rebalance_ns
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.interface import Action, Event, Update
+from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
 from sampan.swarm.store.tables import Tables
-from sampan.swarm.wishes import rebalance_ns
 
 
 class Rebalancer(Reconciler[str]):
-    """Keys are ids of services."""
+    """Moves tasks of services with the rebalance label. Keys are ids of services."""
 
     def seed(self) -> Iterator[str]:
-        return (service.id for service in self.tables.all(Service) if rebalance_ns(service.spec))
+        return (
+            service.id for service in self.tables.all(Service) if get_rebalance_ns(service.spec)
+        )
 
-    def keys(self, event: Event) -> Iterable[str]:
+    def keys(self, event: StoreEvent) -> Iterable[str]:
         item = event.item
-        if isinstance(item, Service) and event.action != Action.REMOVED:
-            return (item.id,) if rebalance_ns(item.spec) else ()
-        if isinstance(item, Node) and matters_to_placement(event):
+        if isinstance(item, Service) and event.action != StoreAction.REMOVED:
+            return (item.id,) if get_rebalance_ns(item.spec) else ()
+        if isinstance(item, Node) and affects_placement(event):
             return self.seed()
         return ()
 
     def plan(self, key: str) -> Iterable[Group]:
         service = self.tables.find(Service, key)
-        pace_ns = rebalance_ns(service.spec) if service else 0
+        pace_ns = get_rebalance_ns(service.spec) if service else 0
         if service is None or not pace_ns or find_unsettled(service, self.tables):
             if pace_ns:
                 self.ask_each(key, pace_ns)
@@ -46,7 +48,7 @@ class Rebalancer(Reconciler[str]):
         now_ns = self.clock.now_ns()
         wanted = [task for task in self.tables.tasks_of(key) if is_wanted(task)]
         newest_ns = max((task.created_ns for task in wanted), default=0)
-        nodes = targets(self.tables)
+        nodes = list_targets(self.tables)
         trusted = [node for node in nodes if node.status.since_ns + pace_ns <= now_ns]
         if len(trusted) < len(nodes):
             latest_ns = max(node.status.since_ns for node in nodes)
@@ -54,28 +56,29 @@ class Rebalancer(Reconciler[str]):
         if newest_ns + pace_ns > now_ns:
             self.ask_at(key, newest_ns + pace_ns)
             return []
-        first = next(moves(service, self.tables, trusted), None)
-        return [] if first is None else [[move(first)]]
+        first = next(choose_moves(service, self.tables, trusted), None)
+        return [] if first is None else [[plan_move(first)]]
 
 
-def move(task: Task) -> Update:
+def plan_move(task: Task) -> Update:
+    """Return the change that marks a task to be replaced on another node."""
     return Update(msgspec.structs.replace(task, moves=True))
 
 
-def targets(tables: Tables) -> list[Node]:
-    """Nodes that take new tasks."""
+def list_targets(tables: Tables) -> list[Node]:
+    """Return the nodes that take new tasks."""
     return [
         node
         for node in tables.all(Node)
         if node.status.state == NodeState.READY
-        and not is_invalid(node)
+        and not is_unusable(node)
         and node.spec.Availability in {"", "active"}
     ]
 
 
 def find_unsettled(service: Service, tables: Tables) -> str:
     """Return why the service's tasks can't be moved now, or "" if they can."""
-    if (mode := mode_of(service.spec)) != Mode.REPLICATED:
+    if (mode := get_mode(service.spec)) != Mode.REPLICATED:
         return f"its mode is {mode}, not replicated"
     if service.update_state in GOING_ON | STOPPED:
         what = "rollback" if service.update_state.startswith("rollback") else "update"
@@ -84,6 +87,6 @@ def find_unsettled(service: Service, tables: Tables) -> str:
     if any(task.moves for task in wanted):
         return "some of its tasks are moving already"
     running = sum(task.status.state == TaskState.RUNNING for task in wanted)
-    if not running == len(wanted) == replicas_of(service.spec):
-        return f"{running} of its {max(len(wanted), replicas_of(service.spec))} tasks run"
+    if not running == len(wanted) == get_replicas(service.spec):
+        return f"{running} of its {max(len(wanted), get_replicas(service.spec))} tasks run"
     return ""

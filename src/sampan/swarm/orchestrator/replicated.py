@@ -11,21 +11,21 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from sampan.lib.clock import Clock
 from sampan.swarm.model import Service, Task
-from sampan.swarm.orchestrator.policies import Mode, mode_of, replicas_of
-from sampan.swarm.orchestrator.restart import wanted_in_slot
-from sampan.swarm.orchestrator.starter import Starter
-from sampan.swarm.orchestrator.tasks import Slot, desire, is_on_node, is_wanted, new_task
+from sampan.swarm.orchestrator.policies import Mode, get_mode, get_replicas
+from sampan.swarm.orchestrator.restart import list_occupants
+from sampan.swarm.orchestrator.starter import TaskStarter
+from sampan.swarm.orchestrator.tasks import Slot, is_on_node, is_wanted, make_task, plan_desired
 from sampan.swarm.orchestrator.update import Updates
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.states import TaskState
-from sampan.swarm.store.interface import Action, Create, Event, Store
+from sampan.swarm.store.interface import Create, Store, StoreAction, StoreEvent
 
 
-def keep_best(slots: Iterable[Slot], count: int) -> tuple[list[Slot], list[Slot]]:
-    """The `count` slots that stay, and the surplus."""
+def split_surplus(slots: Iterable[Slot], count: int) -> tuple[list[Slot], list[Slot]]:
+    """Return the `count` slots that stay, evenly spread and running if possible, and the rest."""
     copies: dict[str, int] = {}
     ranked: list[tuple[tuple[bool, int], Slot]] = []
-    for slot in sorted(slots, key=lambda slot: (not _runs(slot), slot[0].slot)):
+    for slot in sorted(slots, key=lambda slot: (not _is_running(slot), slot[0].slot)):
         node_id = slot[0].node_id if len(slot) == 1 else ""
         copies[node_id] = copies.get(node_id, 0) + 1
         ranked.append(((not node_id, copies[node_id]), slot))
@@ -34,7 +34,8 @@ def keep_best(slots: Iterable[Slot], count: int) -> tuple[list[Slot], list[Slot]
     return best[:count], best[count:]
 
 
-def free_slots(taken: Mapping[int, object], count: int) -> Iterator[int]:
+def list_free_slots(taken: Mapping[int, object], count: int) -> Iterator[int]:
+    """Yield the `count` lowest slot numbers, from 1, that aren't taken."""
     number = 0
     while count > 0:
         number += 1
@@ -43,14 +44,14 @@ def free_slots(taken: Mapping[int, object], count: int) -> Iterator[int]:
             yield number
 
 
-def _runs(slot: Slot) -> bool:
+def _is_running(slot: Slot) -> bool:
     return any(task.status.state == TaskState.RUNNING for task in slot)
 
 
 class ReplicatedServices(Reconciler[str]):
-    """Keys are ids of services."""
+    """Keeps the number of slots of replicated services. Keys are ids of services."""
 
-    def __init__(self, store: Store, clock: Clock, starter: Starter, updates: Updates) -> None:
+    def __init__(self, store: Store, clock: Clock, starter: TaskStarter, updates: Updates) -> None:
         super().__init__(store, clock)
         self._starter = starter
         self._updates = updates
@@ -58,18 +59,18 @@ class ReplicatedServices(Reconciler[str]):
     def seed(self) -> Iterator[str]:
         return (service.id for service in self.tables.all(Service))
 
-    def keys(self, event: Event) -> Iterable[str]:
+    def keys(self, event: StoreEvent) -> Iterable[str]:
         item = event.item
         if isinstance(item, Service):
-            return () if event.action == Action.REMOVED else (item.id,)
+            return () if event.action == StoreAction.REMOVED else (item.id,)
         if not isinstance(item, Task) or not is_wanted(item):
             return ()
         begins_to_move = item.moves and isinstance(event.old, Task) and not event.old.moves
-        return (item.service_id,) if event.action == Action.REMOVED or begins_to_move else ()
+        return (item.service_id,) if event.action == StoreAction.REMOVED or begins_to_move else ()
 
     def plan(self, key: str) -> Iterable[Group]:
         service = self.tables.find(Service, key)
-        if service is None or mode_of(service.spec) != Mode.REPLICATED:
+        if service is None or get_mode(service.spec) != Mode.REPLICATED:
             return
         now_ns = self.clock.now_ns()
         everything: dict[int, Slot] = {}
@@ -77,18 +78,20 @@ class ReplicatedServices(Reconciler[str]):
             everything.setdefault(task.slot, []).append(task)
         occupied: dict[int, Slot] = {}
         for number, slot in everything.items():
-            wanted = wanted_in_slot(service, slot, now_ns)
+            wanted = list_occupants(service, slot, now_ns)
             if wanted:
                 occupied[number] = wanted
             else:
-                yield from ([change] for task in slot for change in desire(task, TaskState.REMOVE))
-        replicas = replicas_of(service.spec)
-        kept, surplus = keep_best(occupied.values(), replicas)
+                yield from (
+                    [change] for task in slot for change in plan_desired(task, TaskState.REMOVE)
+                )
+        replicas = get_replicas(service.spec)
+        kept, surplus = split_surplus(occupied.values(), replicas)
         for slot in surplus:
             old = everything[slot[0].slot]
-            yield from ([change] for task in old for change in desire(task, TaskState.REMOVE))
+            yield from ([change] for task in old for change in plan_desired(task, TaskState.REMOVE))
         taken = {slot[0].slot: slot for slot in kept}
-        for number in free_slots(taken, replicas - len(kept)):
+        for number in list_free_slots(taken, replicas - len(kept)):
             yield self._fill(service, number, everything.get(number, ()), now_ns)
         self._updates.consider(service, kept)
 
@@ -98,10 +101,10 @@ class ReplicatedServices(Reconciler[str]):
                 self._starter.forget(change.item.id)
 
     def _fill(self, service: Service, slot: int, old: Sequence[Task], now_ns: int) -> Group:
-        """Where the one before is still being stopped, the new one waits for that."""
+        """Plan a slot's new task; it waits in state ready while an old one is still stopping."""
         waits = any(is_on_node(task) for task in old)
         desired = TaskState.READY if waits else TaskState.RUNNING
-        task = new_task(service, now_ns, slot=slot, desired=desired, after=old)
+        task = make_task(service, now_ns, slot=slot, desired=desired, after=old)
         if waits:
             self._starter.expect(task.id, 0)
         return [Create(task)]

@@ -17,50 +17,52 @@ from collections.abc import Iterable, Iterator, Sequence
 from sampan.lib.clock import Clock
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Node, Service, Task
-from sampan.swarm.moving import has_moving
 from sampan.swarm.orchestrator.policies import (
     Condition,
     Mode,
+    get_mode,
+    get_restart_policy,
     is_job,
-    mode_of,
-    restart_policy,
 )
-from sampan.swarm.orchestrator.starter import Starter
+from sampan.swarm.orchestrator.starter import TaskStarter
 from sampan.swarm.orchestrator.tasks import (
     DRAIN,
-    by_age,
-    desire,
-    ended,
-    heir_of,
-    is_invalid,
+    find_heir,
+    has_task_ended,
     is_on_node,
+    is_unusable,
     is_wanted,
-    new_task,
+    make_task,
+    plan_desired,
+    sort_by_age,
 )
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.interface import Action, Create, Event, Store
-from sampan.swarm.store.tables import place_of
+from sampan.swarm.store.interface import Create, Store, StoreAction, StoreEvent
+from sampan.swarm.store.tables import get_place
+from sampan.swarm.volume_moves import has_moving_volumes
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
-    """Whether a task gets a successor, and why (not)."""
+class RestartVerdict:
+    """The decision whether a task gets a successor, with its reason."""
 
     restarts: bool
     reason: str
 
 
-def judge(task: Task, slot: Iterable[Task], now_ns: int, *, job: bool = False) -> Verdict:
-    """By the task's own policy. `slot` are all tasks of its place that are remembered."""
-    policy = restart_policy(task.spec)
+def judge_restart(
+    task: Task, slot: Iterable[Task], now_ns: int, *, job: bool = False
+) -> RestartVerdict:
+    """Decide by the task's restart policy whether it gets a successor. `slot` is its history."""
+    policy = get_restart_policy(task.spec)
     if policy.condition == Condition.NONE:
-        return Verdict(restarts=False, reason="restart condition is none")
+        return RestartVerdict(restarts=False, reason="restart condition is none")
     completed = task.status.state == TaskState.COMPLETE
     if completed and (job or policy.condition == Condition.ON_FAILURE):
-        return Verdict(restarts=False, reason="it completed")
+        return RestartVerdict(restarts=False, reason="it completed")
     if not policy.max_attempts:
-        return Verdict(restarts=True, reason="any number of attempts")
+        return RestartVerdict(restarts=True, reason="any number of attempts")
     alike = [
         each
         for each in slot
@@ -68,21 +70,18 @@ def judge(task: Task, slot: Iterable[Task], now_ns: int, *, job: bool = False) -
         and each.job_iteration == task.job_iteration
         and each.desired_state < TaskState.REMOVE
     ]
-    restarts = by_age(alike)[1:]
+    restarts = sort_by_age(alike)[1:]
     if policy.window_ns:
         restarts = [each for each in restarts if each.created_ns >= now_ns - policy.window_ns]
     tried = len(restarts)
-    return Verdict(
+    return RestartVerdict(
         restarts=tried < policy.max_attempts,
         reason=f"{tried} of {policy.max_attempts} attempts made",
     )
 
 
-def wanted_in_slot(service: Service, slot: Sequence[Task], now_ns: int) -> list[Task]:
-    """The tasks that occupy a slot: those that shall run, or the last, if it shall rest in peace.
-
-    Empty: nobody is there, nor stays there as the one that the policy won't restart.
-    """
+def list_occupants(service: Service, slot: Sequence[Task], now_ns: int) -> list[Task]:
+    """Return the tasks that occupy a slot: the wanted ones, or the last if it isn't restarted."""
     running = [task for task in slot if is_wanted(task)]
     if running:
         return running
@@ -91,27 +90,27 @@ def wanted_in_slot(service: Service, slot: Sequence[Task], now_ns: int) -> list[
     left = [task for task in slot if task.desired_state < TaskState.REMOVE]
     if not left:
         return []
-    newest = by_age(left)[-1]
-    return [] if judge(newest, left, now_ns, job=is_job(service)).restarts else [newest]
+    newest = sort_by_age(left)[-1]
+    return [] if judge_restart(newest, left, now_ns, job=is_job(service)).restarts else [newest]
 
 
 class Restarter(Reconciler[str]):
-    """Keys are the ids of tasks that may need a successor. All modes of services."""
+    """Replaces ended and stranded tasks in all modes of services. Keys are ids of tasks."""
 
-    def __init__(self, store: Store, clock: Clock, starter: Starter) -> None:
+    def __init__(self, store: Store, clock: Clock, starter: TaskStarter) -> None:
         super().__init__(store, clock)
         self._starter = starter
 
     def seed(self) -> Iterator[str]:
         return (task.id for task in self.tables.all(Task) if self._needs_care(task))
 
-    def keys(self, event: Event) -> Iterable[str]:
+    def keys(self, event: StoreEvent) -> Iterable[str]:
         item = event.item
         if isinstance(item, Task):
-            gone = event.action == Action.REMOVED
+            gone = event.action == StoreAction.REMOVED
             return () if gone or not self._needs_care(item) else (item.id,)
         if isinstance(item, Node):
-            now_invalid = event.action == Action.REMOVED or is_invalid(item)
+            now_invalid = event.action == StoreAction.REMOVED or is_unusable(item)
             return [task.id for task in self.tables.tasks_on(item.id)] if now_invalid else ()
         return ()
 
@@ -121,26 +120,26 @@ class Restarter(Reconciler[str]):
         if task is None or service is None or not self._needs_care(task):
             return []
         node = self.tables.find(Node, task.node_id)
-        mode = mode_of(service.spec)
-        if mode in {Mode.GLOBAL, Mode.GLOBAL_JOB} and is_invalid(node):
+        mode = get_mode(service.spec)
+        if mode in {Mode.GLOBAL, Mode.GLOBAL_JOB} and is_unusable(node):
             return []  # its place is gone with the node
         if is_job(service) and task.status.state == TaskState.COMPLETE:
             return []  # done, and remembered as such
-        if ended(task) and task.desired_state == TaskState.READY:
+        if has_task_ended(task) and task.desired_state == TaskState.READY:
             due_ns = self._starter.due_ns(task)
             if self.clock.now_ns() < due_ns:
                 self.ask_at(key, due_ns)
                 return []
-        slot = self.tables.tasks_at(place_of(task))
-        stays = _hands_over(task, node)
-        if stays and heir_of(each for each in slot if is_wanted(each)) is not None:
+        slot = self.tables.tasks_at(get_place(task))
+        stays = _is_handing_over(task, node)
+        if stays and find_heir(each for each in slot if is_wanted(each)) is not None:
             return []  # the starter retires it
-        retired = desire(task, TaskState.SHUTDOWN)
+        retired = plan_desired(task, TaskState.SHUTDOWN)
         if _is_superseded(task, slot):
             return [retired]
-        if not judge(task, slot, self.clock.now_ns(), job=is_job(service)).restarts:
+        if not judge_restart(task, slot, self.clock.now_ns(), job=is_job(service)).restarts:
             return [retired]
-        successor = new_task(
+        successor = make_task(
             service,
             self.clock.now_ns(),
             slot=task.slot,
@@ -150,7 +149,7 @@ class Restarter(Reconciler[str]):
         )
         # leaving a drained node is no failure: no delay (swarmkit)
         drained = node is not None and node.spec.Availability == DRAIN
-        delay_ns = 0 if drained else restart_policy(task.spec).delay_ns
+        delay_ns = 0 if drained else get_restart_policy(task.spec).delay_ns
         self._starter.expect(successor.id, delay_ns)
         return [[Create(successor)] if stays else [*retired, Create(successor)]]
 
@@ -161,18 +160,18 @@ class Restarter(Reconciler[str]):
     def _needs_care(self, task: Task) -> bool:
         if not is_wanted(task) or not task.service_id:
             return False
-        if ended(task):
+        if has_task_ended(task):
             return True
-        return bool(task.node_id) and is_invalid(self.tables.find(Node, task.node_id))
+        return bool(task.node_id) and is_unusable(self.tables.find(Node, task.node_id))
 
 
-def _hands_over(task: Task, node: Node | None) -> bool:
-    """It runs on a drained node until its volumes are on another one."""
+def _is_handing_over(task: Task, node: Node | None) -> bool:
+    """Return whether the task must run on until its moving volumes are on another node."""
     there = node is not None and node.status.state != NodeState.DOWN
-    return there and is_on_node(task) and has_moving(task.spec)
+    return there and is_on_node(task) and has_moving_volumes(task.spec)
 
 
 def _is_superseded(task: Task, slot: Iterable[Task]) -> bool:
-    """A newer task of its slot shall run already (an update that starts the new one first)."""
-    newest = by_age(each for each in slot if is_wanted(each))[-1:]
+    """Return whether a newer task of its slot is wanted already, as in a start-first update."""
+    newest = sort_by_age(each for each in slot if is_wanted(each))[-1:]
     return bool(newest) and newest[0].id != task.id

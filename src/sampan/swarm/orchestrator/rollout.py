@@ -15,25 +15,25 @@ from sampan.lib import log
 from sampan.lib.clock import NANOS, Clock
 from sampan.lib.tasks import TaskGroup
 from sampan.swarm.model import Node, Service, Task, UpdateStatus
-from sampan.swarm.moving import has_moving
-from sampan.swarm.orchestrator.policies import FailureAction, Order, Rollout, rollout
-from sampan.swarm.orchestrator.starter import Starter
+from sampan.swarm.orchestrator.policies import FailureAction, Order, Rollout, get_rollout
+from sampan.swarm.orchestrator.starter import TaskStarter
 from sampan.swarm.orchestrator.tasks import (
     Slot,
-    by_age,
-    desire,
-    ended,
-    heir_of,
+    find_heir,
+    has_task_ended,
     is_dirty,
     is_slot_dirty,
     is_wanted,
-    new_task,
+    make_task,
+    plan_desired,
+    sort_by_age,
 )
 from sampan.swarm.reconciler import BROKEN_NS, RACE_LOST_NS, UNAVAILABLE_NS
+from sampan.swarm.service_labels import keep_scaled_replicas
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Change, Create, ObjectMissing, OutOfDate, Store, Update
-from sampan.swarm.store.tables import place_of
-from sampan.swarm.wishes import with_own_count
+from sampan.swarm.store.tables import get_place
+from sampan.swarm.volume_moves import has_moving_volumes
 
 logger = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ Restatus = Callable[[Service, int], Service | None]
 """What a service becomes at a moment; None: it stays as it is."""
 
 
-def _with_status(service: Service, now_ns: int, state: str, message: str) -> Service:
+def _set_status(service: Service, now_ns: int, state: str, message: str) -> Service:
     old = service.update_status
     done = state in {"completed", "rollback_completed"}
     status = UpdateStatus(
@@ -56,50 +56,57 @@ def _with_status(service: Service, now_ns: int, state: str, message: str) -> Ser
     return msgspec.structs.replace(service, update_status=status)
 
 
-def begin_status(service: Service, now_ns: int) -> Service | None:
+def mark_begun(service: Service, now_ns: int) -> Service | None:
     if service.update_state in GOING_ON:
         return None
     fresh = msgspec.structs.replace(service, update_status=None)
-    return _with_status(fresh, now_ns, "updating", "update in progress")
+    return _set_status(fresh, now_ns, "updating", "update in progress")
 
 
-def finish_status(service: Service, now_ns: int) -> Service | None:
+def mark_finished(service: Service, now_ns: int) -> Service | None:
     if service.update_state == "rollback_started":
-        return _with_status(service, now_ns, "rollback_completed", "rollback completed")
+        return _set_status(service, now_ns, "rollback_completed", "rollback completed")
     if service.update_state == "updating":
-        return _with_status(service, now_ns, "completed", "update completed")
+        return _set_status(service, now_ns, "completed", "update completed")
     return None
 
 
-def pause_status(service: Service, now_ns: int, *, task_id: str) -> Service | None:
+def mark_paused(service: Service, now_ns: int, *, task_id: str) -> Service | None:
     back = service.update_state == "rollback_started"
     state, what = ("rollback_paused", "rollback") if back else ("paused", "update")
     message = f"{what} paused due to failure or early termination of task {task_id}"
-    return _with_status(service, now_ns, state, message)
+    return _set_status(service, now_ns, state, message)
 
 
-def roll_back_status(service: Service, now_ns: int, *, task_id: str) -> Service | None:
-    """To the previous spec, under its old version: tasks that still are of it count as clean."""
+def mark_rolling_back(service: Service, now_ns: int, *, task_id: str) -> Service | None:
+    """Return the service with its previous spec and that spec's version; pause it if it has
+    none.
+    """
     if service.previous_spec is None:
-        return pause_status(service, now_ns, task_id=task_id)
+        return mark_paused(service, now_ns, task_id=task_id)
     message = f"update rolled back due to failure or early termination of task {task_id}"
     back = msgspec.structs.replace(
         service,
-        spec=with_own_count(service.previous_spec, service.spec),
+        spec=keep_scaled_replicas(service.previous_spec, service.spec),
         spec_version=service.previous_spec_version,
         registry_auth=service.previous_registry_auth,
         previous_spec=None,
         previous_spec_version=0,
         previous_registry_auth="",
     )
-    return _with_status(back, now_ns, "rollback_started", message)
+    return _set_status(back, now_ns, "rollback_started", message)
 
 
-class Rolling:
-    """`run` returns whether all slots were taken and watched without a stop by failures."""
+class RollingUpdate:
+    """One rolling update or rollback. `dirty` holds the slots that it replaces."""
 
     def __init__(
-        self, store: Store, clock: Clock, starter: Starter, service: Service, slots: Sequence[Slot]
+        self,
+        store: Store,
+        clock: Clock,
+        starter: TaskStarter,
+        service: Service,
+        slots: Sequence[Slot],
     ) -> None:
         self.service = service
         self.dirty: list[Slot] = []
@@ -110,16 +117,16 @@ class Rolling:
         self._starter = starter
         self._rolls_back = service.update_state in ROLLING_BACK
         spec = service.spec
-        self._policy = rollout(spec.RollbackConfig if self._rolls_back else spec.UpdateConfig)
-        self._monitor_ns = watched_for_ns(self._policy)
+        self._policy = get_rollout(spec.RollbackConfig if self._rolls_back else spec.UpdateConfig)
+        self._monitor_ns = compute_monitor_ns(self._policy)
         self._ran_at: dict[str, int] = {}  # the new tasks; 0 until they run
         self._failed: set[str] = set()
         self._arrived: dict[str, asyncio.Event] = {}
         self._group: TaskGroup | None = None
         for slot in slots:
-            if is_slot_dirty(service, slot, self._find_node) or self._adopts(slot):
+            if is_slot_dirty(service, slot, self._find_node) or self._adopt(slot):
                 self.dirty.append(slot)
-        self._only_moves = all(map(self._moves_only, self.dirty))
+        self._only_moves = all(map(self._is_move_only, self.dirty))
 
     def cancel(self) -> None:
         if self.task is not None:
@@ -133,17 +140,20 @@ class Rolling:
         )
 
     def note(self, task: Task, *, gone: bool) -> None:
-        """Told of every change of the service's tasks."""
+        """Take note of a change of one of the service's tasks, counting failures."""
         if task.id not in self._ran_at:
             return
         if task.status.state == TaskState.RUNNING and not self._ran_at[task.id]:
             self._ran_at[task.id] = self._clock.now_ns()
         if gone or task.status.state >= TaskState.RUNNING or not is_wanted(task):
             self._arrived[task.id].set()
-        if ended(task) and task.status.state != TaskState.SHUTDOWN:
+        if has_task_ended(task) and task.status.state != TaskState.SHUTDOWN:
             self._count_failure(task)
 
     async def run(self) -> bool:
+        """Replace all dirty slots and monitor the new tasks; return False if failures stopped
+        it.
+        """
         async with TaskGroup() as self._group:
             slots = iter(self.dirty)
             async with TaskGroup() as workers:
@@ -154,6 +164,8 @@ class Rolling:
         return not self.stopped
 
     async def record(self, restatus: Restatus) -> None:
+        """Store the status that `restatus` gives the service, unless its spec has changed."""
+
         def plan() -> list[Change]:
             service = self._store.tables.find(Service, self.service.id)
             if service is None or not self.is_for(service):
@@ -163,15 +175,14 @@ class Rolling:
 
         await self._write(plan)
 
-    def _moves_only(self, slot: Slot) -> bool:
-        """Its task shall go elsewhere, and is of the present spec."""
+    def _is_move_only(self, slot: Slot) -> bool:
+        """Return whether the slot's task has the present spec and is only to change its node."""
         stays = (msgspec.structs.replace(task, moves=False) for task in slot)
         return any(task.moves for task in slot) and not any(map(self._is_dirty, stays))
 
-    def _adopts(self, slot: Slot) -> bool:
-        """Whether its task was made since this began, and has still to show that it runs.
-
-        Another leader's, or the restarter's: it took the spec of a rollback before the updater.
+    def _adopt(self, slot: Slot) -> bool:
+        """Watch a slot's task that another leader or the restarter made during this update and that
+        doesn't run yet; return whether there is one.
         """
         status = self.service.update_status
         if status is None or self.service.update_state not in GOING_ON:
@@ -199,7 +210,7 @@ class Rolling:
         # a move is no update: the spec before has nothing to do with its failure
         may_roll_back = not (self._rolls_back or self._only_moves)
         rolls_back = policy.failure_action == FailureAction.ROLLBACK and may_roll_back
-        verdict = roll_back_status if rolls_back else pause_status
+        verdict = mark_rolling_back if rolls_back else mark_paused
         if self._group is None:
             return
         telling = self.record(partial(verdict, task_id=task.id))
@@ -219,20 +230,22 @@ class Rolling:
                 return
 
     async def _replace(self, slot: Slot) -> None:
-        first = heir_of(slot) or slot[0]
+        first = find_heir(slot) or slot[0]
         if first.id in self._arrived:
             await self._arrived[first.id].wait()
             return
-        successor = new_task(
+        successor = make_task(
             self.service,
             self._clock.now_ns(),
             slot=first.slot,
             node_id="" if first.slot else first.node_id,
             desired=TaskState.READY,
-            after=self._at(first),
+            after=self._list_slot(first),
         )
         moves = any(task.moves for task in slot)
-        hands_over = has_moving(successor.spec)  # the old one runs on until the new one is ready
+        hands_over = has_moving_volumes(
+            successor.spec
+        )  # the old one runs on until the new one is ready
         starts_first = hands_over or moves or self._policy.order == Order.START_FIRST
         if starts_first and not hands_over:
             successor = msgspec.structs.replace(successor, desired_state=TaskState.RUNNING)
@@ -247,11 +260,11 @@ class Rolling:
             await self._write(partial(self._plan_retirement, successor.id))
 
     def _plan_slot(self, slot: Slot, successor: Task, starts_first: bool) -> list[Change]:
-        present = [task for task in self._at(slot[0]) if is_wanted(task)]
-        heir = heir_of(present)
+        present = [task for task in self._list_slot(slot[0]) if is_wanted(task)]
+        heir = find_heir(present)
         if heir is not None and not self._is_dirty(heir):
             return []
-        present = present or self._resting(slot)
+        present = present or self._list_resting(slot)
         clean = [task for task in present if not self._is_dirty(task)]
         if clean:
             kept = max(clean, key=lambda task: (task.desired_state, task.created_ns))
@@ -259,33 +272,37 @@ class Rolling:
                 change
                 for task in present
                 if task.id != kept.id
-                for change in desire(task, TaskState.SHUTDOWN)
+                for change in plan_desired(task, TaskState.SHUTDOWN)
             ]
         if not present:
             return []  # the slot was taken away meanwhile
         # one goes on until the new one runs: there may be more, of an update that was cut short
-        kept_ids = {_serving(present).id} if starts_first else set()
+        kept_ids = {_choose_serving(present).id} if starts_first else set()
         gone = (task for task in present if task.id not in kept_ids)
-        retired = [change for task in gone for change in desire(task, TaskState.SHUTDOWN)]
+        retired = [change for task in gone for change in plan_desired(task, TaskState.SHUTDOWN)]
         return [*retired, Create(successor)]
 
     def _plan_retirement(self, successor_id: str) -> list[Change]:
-        """The older ones of its slot have done their duty."""
+        """Plan the shutdown of the tasks in the successor's slot that are older than it."""
         successor = self._store.tables.find(Task, successor_id)
         if successor is None or not is_wanted(successor):
             return []
-        slot = by_age(task for task in self._at(successor) if is_wanted(task))
+        slot = sort_by_age(task for task in self._list_slot(successor) if is_wanted(task))
         older = slot[: [task.id for task in slot].index(successor_id)]
-        return [change for task in older for change in desire(task, TaskState.SHUTDOWN)]
+        return [change for task in older for change in plan_desired(task, TaskState.SHUTDOWN)]
 
-    def _resting(self, slot: Slot) -> Slot:
-        """Tasks that ended and that their policy didn't restart, if they are still the last."""
+    def _list_resting(self, slot: Slot) -> Slot:
+        """Return the slot's ended task that its policy didn't restart, if it is still the
+        newest.
+        """
         ids = {task.id for task in slot}
-        newest = by_age(task for task in self._at(slot[0]) if task.desired_state < TaskState.REMOVE)
+        newest = sort_by_age(
+            task for task in self._list_slot(slot[0]) if task.desired_state < TaskState.REMOVE
+        )
         return [task for task in newest[-1:] if task.id in ids]
 
-    def _at(self, task: Task) -> list[Task]:
-        return self._store.tables.tasks_at(place_of(task))
+    def _list_slot(self, task: Task) -> list[Task]:
+        return self._store.tables.tasks_at(get_place(task))
 
     def _is_dirty(self, task: Task) -> bool:
         return is_dirty(self.service, task, self._find_node)
@@ -294,7 +311,7 @@ class Rolling:
         return self._store.tables.find(Node, node_id)
 
     async def _write(self, plan: Callable[[], list[Change]]) -> bool:
-        """Plan and write until it is done; whether there was anything to do."""
+        """Plan and write changes until that succeeds; return whether there were any."""
         while True:
             changes = plan()
             if not changes:
@@ -313,15 +330,15 @@ class Rolling:
                 return True
 
 
-def _serving(tasks: Slot) -> Task:
-    """The oldest that runs; else the newest."""
-    ordered = by_age(tasks)
+def _choose_serving(tasks: Slot) -> Task:
+    """Return the oldest running task, or else the newest task."""
+    ordered = sort_by_age(tasks)
     running = (task for task in ordered if task.status.state == TaskState.RUNNING)
     return next(running, ordered[-1])
 
 
-def watched_for_ns(policy: Rollout) -> int:
-    """A delay as long as the monitor period would hide failures from it (swarmkit)."""
+def compute_monitor_ns(policy: Rollout) -> int:
+    """Return how long new tasks are monitored: longer than the delay, which would hide failures."""
     if policy.delay_ns >= policy.monitor_ns:
         return policy.delay_ns + NANOS
     return policy.monitor_ns

@@ -25,8 +25,9 @@ Loads = Mapping[str, Sequence[int]]  # of the tasks that run, by unit
 
 @dataclass(frozen=True, slots=True)
 class Scaling:
-    """What a service asks for. `cpu`: percent of its tasks' limit, or of one processor; `requests`:
-    connections a second. Both are of one task; 0: that doesn't count."""
+    """A service's autoscaling settings. The aims for one task are `cpu` (percent of its limit, or
+    of one processor) and `requests` (connections a second); 0 means no aim.
+    """
 
     least: int
     most: int
@@ -34,7 +35,7 @@ class Scaling:
     calm_ns: int
     requests: int = 0
 
-    def within(self, count: int) -> int:
+    def clamp(self, count: int) -> int:
         return min(max(count, self.least), self.most)
 
     @property
@@ -43,48 +44,52 @@ class Scaling:
         return {unit: aim for unit, aim in found.items() if aim}
 
 
-def needed(scaling: Scaling, count: int, loads: Loads) -> tuple[int, str]:
-    """With the reason. `loads`: at least one task's for each aim."""
+def compute_replicas(scaling: Scaling, count: int, loads: Loads) -> tuple[int, str]:
+    """Return the replicas that the loads need, and the reason. Each aim needs one load or more."""
     return max(
-        (_needed(scaling, count, loads[unit], aim, unit) for unit, aim in scaling.aims.items()),
+        (
+            _compute_for_aim(scaling, count, loads[unit], aim, unit)
+            for unit, aim in scaling.aims.items()
+        ),
         key=lambda found: found[0],
     )
 
 
-def _needed(
+def _compute_for_aim(
     scaling: Scaling, count: int, loads: Sequence[int], aim: int, unit: str
 ) -> tuple[int, str]:
     mean = sum(loads) / len(loads)
     reason = f"{mean:.0f}{unit} for each task, {aim} aimed at"
     if abs(mean / aim - 1) <= NEAR:
-        return scaling.within(count), reason
+        return scaling.clamp(count), reason
     exact = -int(-count * mean / aim // 1)  # rounded up
-    return scaling.within(min(max(1, exact), 2 * count)), reason
+    return scaling.clamp(min(max(1, exact), 2 * count)), reason
 
 
-def decide(
+def decide_replicas(
     scaling: Scaling, count: int, loads: Loads, status: ScalingStatus, now_ns: int
 ) -> tuple[int, ScalingStatus]:
-    """The replicas from now on, and what has to be remembered. Without loads (not all tasks have
-    been measured) only the bounds count."""
-    bounded = scaling.within(count)
+    """Return the replicas from now on, and the status to store. Without loads only the bounds
+    count.
+    """
+    bounded = scaling.clamp(count)
     if bounded != count:
         reason = f"between {scaling.least} and {scaling.most} are asked for"
-        return bounded, _changed(count, bounded, reason, now_ns)
+        return bounded, _record_change(count, bounded, reason, now_ns)
     if not loads or now_ns < status.changed_ns + SETTLE_NS:
         return count, status
-    wanted, reason = needed(scaling, count, loads)
+    wanted, reason = compute_replicas(scaling, count, loads)
     if wanted > count:
-        return wanted, _changed(count, wanted, reason, now_ns)
+        return wanted, _record_change(count, wanted, reason, now_ns)
     if wanted == count:
         return count, replace(status, low_since_ns=0, peak=0)
     peak = max(wanted, status.peak)
     since_ns = status.low_since_ns or now_ns
     if now_ns >= since_ns + scaling.calm_ns:
         reason = f"fewer would have done for {scaling.calm_ns // NANOS} s; {reason}"
-        return peak, _changed(count, peak, reason, now_ns)
+        return peak, _record_change(count, peak, reason, now_ns)
     return count, replace(status, low_since_ns=since_ns, peak=peak)
 
 
-def _changed(before: int, after: int, reason: str, now_ns: int) -> ScalingStatus:
+def _record_change(before: int, after: int, reason: str, now_ns: int) -> ScalingStatus:
     return ScalingStatus(changed_ns=now_ns, before=before, after=after, reason=reason)

@@ -16,70 +16,76 @@ import msgspec
 
 from sampan.lib.clock import NANOS, Clock
 from sampan.swarm.model import Node, Service, Task
-from sampan.swarm.moving import has_moving
-from sampan.swarm.orchestrator.policies import is_job, restart_policy
+from sampan.swarm.orchestrator.policies import get_restart_policy, is_job
 from sampan.swarm.orchestrator.tasks import (
-    by_age,
-    desire,
-    ended,
+    has_task_ended,
     is_on_node,
     is_wanted,
+    plan_desired,
+    sort_by_age,
 )
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.interface import Action, Event, Store, Update
-from sampan.swarm.store.tables import place_of
+from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
+from sampan.swarm.store.tables import get_place
+from sampan.swarm.volume_moves import has_moving_volumes
 
 LONGEST_WAIT_NS = 60 * NANOS
 
 
-class Starter(Reconciler[str]):
-    """Keys are ids of tasks."""
+class TaskStarter(Reconciler[str]):
+    """Lets waiting tasks run. Keys are ids of tasks."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         super().__init__(store, clock)
         self._delays: dict[str, int] = {}
 
     def expect(self, task_id: str, delay_ns: int) -> None:
-        """That task is about to be created; it may start so long after that."""
+        """Note that a task is about to be created, and may start `delay_ns` after that."""
         self._delays[task_id] = delay_ns
 
     def forget(self, task_id: str) -> None:
         self._delays.pop(task_id, None)
 
     def seed(self) -> Iterator[str]:
-        return (task.id for task in self.tables.all(Task) if _waits(task))
+        return (task.id for task in self.tables.all(Task) if _is_waiting(task))
 
-    def keys(self, event: Event) -> Iterable[str]:
+    def keys(self, event: StoreEvent) -> Iterable[str]:
         item = event.item
         if isinstance(item, Task):
-            if event.action == Action.REMOVED or item.desired_state != TaskState.READY:
+            if event.action == StoreAction.REMOVED or item.desired_state != TaskState.READY:
                 self.forget(item.id)
-            if _waits(item) and (event.action == Action.CREATED or has_moving(item.spec)):
+            if _is_waiting(item) and (
+                event.action == StoreAction.CREATED or has_moving_volumes(item.spec)
+            ):
                 return [item.id]
-            if ended(item) or event.action == Action.REMOVED:
-                return [each.id for each in self._waiting_at(item)]
-        elif isinstance(item, Node) and (event.action == Action.REMOVED or _is_lost(item)):
+            if has_task_ended(item) or event.action == StoreAction.REMOVED:
+                return [each.id for each in self._list_waiting_at(item)]
+        elif isinstance(item, Node) and (event.action == StoreAction.REMOVED or _is_lost(item)):
             there = self.tables.tasks_on(item.id)
-            return [each.id for task in there for each in self._waiting_at(task)]
+            return [each.id for task in there for each in self._list_waiting_at(task)]
         return ()
 
     def due_ns(self, task: Task) -> int:
-        """When the delay of a task that is desired ready is over, also if it has ended already."""
-        return task.created_ns + self._delay_of(task)
+        """Return when the delay of a task that is desired ready ends, even if the task has
+        ended.
+        """
+        return task.created_ns + self._get_delay_ns(task)
 
     def plan(self, key: str) -> Iterable[Group]:
         task = self.tables.find(Task, key)
-        if task is None or not _waits(task):
+        if task is None or not _is_waiting(task):
             return []
         now_ns, due_ns = self.clock.now_ns(), self.due_ns(task)
         if now_ns < due_ns:
             self.ask_at(key, due_ns)
             return []
-        if has_moving(task.spec) and (older := self._holders(task)):
+        if has_moving_volumes(task.spec) and (older := self._list_holders(task)):
             return [self._retire(task, older)]
         patience_ns = task.created_ns + LONGEST_WAIT_NS
-        if now_ns < patience_ns and any(self._blocks(other) for other in self._others(task)):
+        if now_ns < patience_ns and any(
+            self._is_blocking(other) for other in self._list_others(task)
+        ):
             self.ask_at(key, patience_ns)
             return []
         service = self.tables.find(Service, task.service_id)
@@ -87,12 +93,13 @@ class Starter(Reconciler[str]):
         state = TaskState.COMPLETE if runs_once else TaskState.RUNNING
         return [[Update(msgspec.structs.replace(task, desired_state=state))]]
 
-    def _holders(self, task: Task) -> list[Task]:
-        """Who may still have the volumes that go with the task: it waits for as long as it takes,
-        but not for nodes that are down, of which the volumes' places know more."""
-        slot = by_age(self.tables.tasks_at(place_of(task)))
+    def _list_holders(self, task: Task) -> list[Task]:
+        """Return the slot's older tasks that may still use the moving volumes, except on lost
+        nodes.
+        """
+        slot = sort_by_age(self.tables.tasks_at(get_place(task)))
         older = slot[: [each.id for each in slot].index(task.id)]
-        return [each for each in older if not ended(each) and not self._is_away(each)]
+        return [each for each in older if not has_task_ended(each) and not self._is_away(each)]
 
     def _is_away(self, task: Task) -> bool:
         node = self.tables.find(Node, task.node_id)
@@ -101,30 +108,30 @@ class Starter(Reconciler[str]):
         return node is None or _is_lost(node)
 
     def _retire(self, task: Task, older: Iterable[Task]) -> Group:
-        """Those that run go on until the new one is ready."""
+        """Plan the shutdown of older tasks; those on a node go on until `task` is ready."""
         is_ready = task.status.state == TaskState.READY
         gone = (each for each in older if is_ready or not is_on_node(each))
-        return [change for each in gone for change in desire(each, TaskState.SHUTDOWN)]
+        return [change for each in gone for change in plan_desired(each, TaskState.SHUTDOWN)]
 
-    def _delay_of(self, task: Task) -> int:
+    def _get_delay_ns(self, task: Task) -> int:
         found = self._delays.get(task.id)
-        return restart_policy(task.spec).delay_ns if found is None else found
+        return get_restart_policy(task.spec).delay_ns if found is None else found
 
-    def _others(self, task: Task) -> Iterator[Task]:
-        return (each for each in self.tables.tasks_at(place_of(task)) if each.id != task.id)
+    def _list_others(self, task: Task) -> Iterator[Task]:
+        return (each for each in self.tables.tasks_at(get_place(task)) if each.id != task.id)
 
-    def _blocks(self, other: Task) -> bool:
+    def _is_blocking(self, other: Task) -> bool:
         if is_wanted(other) or not is_on_node(other):
             return False
         node = self.tables.find(Node, other.node_id)
         return node is not None and not _is_lost(node)
 
-    def _waiting_at(self, task: Task) -> Iterator[Task]:
-        return (each for each in self.tables.tasks_at(place_of(task)) if _waits(each))
+    def _list_waiting_at(self, task: Task) -> Iterator[Task]:
+        return (each for each in self.tables.tasks_at(get_place(task)) if _is_waiting(each))
 
 
-def _waits(task: Task) -> bool:
-    return task.desired_state == TaskState.READY and not ended(task)
+def _is_waiting(task: Task) -> bool:
+    return task.desired_state == TaskState.READY and not has_task_ended(task)
 
 
 def _is_lost(node: Node) -> bool:

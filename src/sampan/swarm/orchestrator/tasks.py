@@ -11,25 +11,25 @@ import msgspec
 
 from sampan.swarm.model import (
     ID_LENGTH,
-    Endpoint,
     Node,
     Service,
+    ServiceEndpoint,
     Task,
     TaskStatus,
-    base36,
+    encode_base36,
 )
-from sampan.swarm.moving import has_moving
 from sampan.swarm.orchestrator.policies import (
-    endpoint_mode,
+    get_endpoint_mode,
+    get_placement,
+    get_protocol,
     is_job,
-    placement_of,
-    ports_of,
-    protocol_of,
+    list_ports,
 )
 from sampan.swarm.scheduler import constraints
+from sampan.swarm.service_labels import find_scaling
 from sampan.swarm.states import NodeState, TaskState, has_ended
-from sampan.swarm.store.interface import Action, Change, Event, Update
-from sampan.swarm.wishes import scaling_of
+from sampan.swarm.store.interface import Change, StoreAction, StoreEvent, Update
+from sampan.swarm.volume_moves import has_moving_volumes
 from sampan.wire.services import PlacementRules, PortConfig, ServiceSpec, TaskSpec
 
 DRAIN = "drain"
@@ -39,7 +39,7 @@ Slot = list[Task]
 FindNode = Callable[[str], Node | None]
 
 
-def new_task(
+def make_task(
     service: Service,
     now_ns: int,
     *,
@@ -48,13 +48,13 @@ def new_task(
     desired: TaskState = TaskState.RUNNING,
     after: Iterable[Task] = (),
 ) -> Task:
-    """A task that doesn't exist yet, by the service's present spec. `after`: those at its place.
+    """Return a new task of the service's present spec. `after` holds the tasks in its slot.
 
     Its id follows from all that. So when two managers believe to lead, which lasts for a moment,
     and both make the task that is missing, it is the same one, and the store takes it once.
     """
     return Task(
-        id=_id_of(service, slot, node_id, after),
+        id=_derive_id(service, slot, node_id, after),
         spec=service.spec.TaskTemplate,
         spec_version=service.spec_version,
         service_id=service.id,
@@ -64,57 +64,61 @@ def new_task(
         node_id=node_id,
         status=TaskStatus(state=TaskState.NEW, timestamp_ns=now_ns, message="created"),
         desired_state=desired,
-        job_iteration=iteration_of(service) if is_job(service) else None,
-        metered=scaling_of(service.spec) is not None,
+        job_iteration=get_iteration(service) if is_job(service) else None,
+        metered=find_scaling(service.spec) is not None,
     )
 
 
-def _id_of(service: Service, slot: int, node_id: str, after: Iterable[Task]) -> str:
-    """A job's spec may change within a run, which has one task for each place all the same."""
-    run = f"run {iteration_of(service)}" if is_job(service) else f"spec {service.spec_version}"
-    before = [each.id for each in by_age(after)[-1:]]
+def _derive_id(service: Service, slot: int, node_id: str, after: Iterable[Task]) -> str:
+    """Derive a task's id. A job's depends on the run, since its spec may change within one."""
+    run = f"run {get_iteration(service)}" if is_job(service) else f"spec {service.spec_version}"
+    before = [each.id for each in sort_by_age(after)[-1:]]
     digest = hashlib.sha256(" ".join([service.id, run, str(slot), node_id, *before]).encode())
-    return base36(int.from_bytes(digest.digest()[:16], "big"), ID_LENGTH)
+    return encode_base36(int.from_bytes(digest.digest()[:16], "big"), ID_LENGTH)
 
 
-def iteration_of(service: Service) -> int:
+def get_iteration(service: Service) -> int:
     return service.job.iteration if service.job else 0
 
 
 def is_wanted(task: Task) -> bool:
-    """It shall run, or complete."""
+    """Return whether the task's desired state is ready, running or complete."""
     return task.desired_state <= TaskState.COMPLETE
 
 
 def is_on_node(task: Task) -> bool:
-    """Something of it may be there: it has been assigned, and hasn't ended."""
+    """Return whether the task has been assigned and hasn't ended."""
     return TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
 
 
-def desire(task: Task, state: TaskState) -> list[Change]:
-    """Nothing when it is as far already: desired states only grow."""
+def plan_desired(task: Task, state: TaskState) -> list[Change]:
+    """Return the change that raises the task's desired state; none if it is that far already."""
     if task.desired_state >= state:
         return []
     return [Update(msgspec.structs.replace(task, desired_state=state))]
 
 
-def is_invalid(node: Node | None) -> bool:
-    """Its tasks have to go elsewhere."""
+def is_unusable(node: Node | None) -> bool:
+    """Return whether the node is removed, down or drained, so that its tasks must leave."""
     return node is None or node.status.state == NodeState.DOWN or node.spec.Availability == DRAIN
 
 
-def may_run_there(spec: TaskSpec, node: Node) -> bool:
-    """As far as the service's placement rules go: constraints and platforms."""
-    rules = placement_of(spec)
-    return constraints.node_matches(rules.Constraints or (), node) and (
-        constraints.runs_platform(rules.Platforms or (), node)
+def can_run_on(spec: TaskSpec, node: Node) -> bool:
+    """Return whether the node meets the spec's constraints and platforms."""
+    rules = get_placement(spec)
+    return constraints.is_node_allowed(rules.Constraints or (), node) and (
+        constraints.has_platform(rules.Platforms or (), node)
     )
 
 
-def matters_to_placement(event: Event) -> bool:
-    """Of a node's event: whether it may change which tasks may be there."""
+def affects_placement(event: StoreEvent) -> bool:
+    """Return whether a node's event may change which tasks may run there."""
     old, new = event.old, event.item
-    if not isinstance(new, Node) or not isinstance(old, Node) or event.action != Action.UPDATED:
+    if (
+        not isinstance(new, Node)
+        or not isinstance(old, Node)
+        or event.action != StoreAction.UPDATED
+    ):
         return True
     return (
         old.spec != new.spec
@@ -124,13 +128,13 @@ def matters_to_placement(event: Event) -> bool:
     )
 
 
-def by_age(tasks: Iterable[Task]) -> list[Task]:
-    """Oldest first."""
+def sort_by_age(tasks: Iterable[Task]) -> list[Task]:
+    """Return the tasks, oldest first."""
     return sorted(tasks, key=lambda task: (task.created_ns, task.version, task.id))
 
 
 def is_dirty(service: Service, task: Task, find_node: FindNode) -> bool:
-    """Whether the task has to be replaced to be what the service asks for now."""
+    """Return whether the task must be replaced to match its service's present spec."""
     if task.moves:
         return True
     if service.spec_version and task.spec_version == service.spec_version:
@@ -141,39 +145,39 @@ def is_dirty(service: Service, task: Task, find_node: FindNode) -> bool:
     return task.endpoint is not None and not _is_endpoint_of(service.spec, task.endpoint)
 
 
-def heir_of(slot: Iterable[Task]) -> Task | None:
-    """Of the wanted tasks of a slot the newest, while it waits for the volumes of an older one."""
-    ordered = by_age(slot)
+def find_heir(slot: Iterable[Task]) -> Task | None:
+    """Return the newest of a slot's wanted tasks if it waits for the volumes of an older one."""
+    ordered = sort_by_age(slot)
     if len(ordered) < 2 or ordered[-1].desired_state != TaskState.READY:
         return None
-    return ordered[-1] if has_moving(ordered[-1].spec) else None
+    return ordered[-1] if has_moving_volumes(ordered[-1].spec) else None
 
 
 def is_slot_dirty(service: Service, slot: Slot, find_node: FindNode) -> bool:
-    heir = heir_of(slot)
+    heir = find_heir(slot)
     if heir is not None:
         return is_dirty(service, heir, find_node)
     return len(slot) > 1 or (len(slot) == 1 and is_dirty(service, slot[0], find_node))
 
 
 def _differs_in_met_rules(wanted: TaskSpec, task: Task, find_node: FindNode) -> bool:
-    """Only constraints have changed, and the task's node meets the new ones."""
+    """Return whether only constraints have changed, and the task's node meets the new ones."""
     node = find_node(task.node_id)
-    if node is None or _without_constraints(wanted) != _without_constraints(task.spec):
+    if node is None or _strip_constraints(wanted) != _strip_constraints(task.spec):
         return False
-    return may_run_there(wanted, node)
+    return can_run_on(wanted, node)
 
 
-def _without_constraints(spec: TaskSpec) -> TaskSpec:
-    rules = msgspec.structs.replace(placement_of(spec), Constraints=None)
+def _strip_constraints(spec: TaskSpec) -> TaskSpec:
+    rules = msgspec.structs.replace(get_placement(spec), Constraints=None)
     empty = rules == PlacementRules()
     return msgspec.structs.replace(spec, Placement=None if empty else rules)
 
 
-def _is_endpoint_of(spec: ServiceSpec, endpoint: Endpoint) -> bool:
-    """The ports that the task was made with are those asked for (0 asks for any)."""
-    asked = ports_of(spec)
-    if endpoint.mode != endpoint_mode(spec) or len(asked) != len(endpoint.ports):
+def _is_endpoint_of(spec: ServiceSpec, endpoint: ServiceEndpoint) -> bool:
+    """Return whether the endpoint has the ports that the spec asks for; 0 asks for any."""
+    asked = list_ports(spec)
+    if endpoint.mode != get_endpoint_mode(spec) or len(asked) != len(endpoint.ports):
         return False
     return all(_is_same_port(one, other) for one, other in zip(asked, endpoint.ports, strict=True))
 
@@ -181,12 +185,12 @@ def _is_endpoint_of(spec: ServiceSpec, endpoint: Endpoint) -> bool:
 def _is_same_port(asked: PortConfig, given: PortConfig) -> bool:
     if asked.PublishedPort not in {0, given.PublishedPort}:
         return False
-    return (asked.TargetPort, protocol_of(asked), asked.PublishMode or "ingress") == (
+    return (asked.TargetPort, get_protocol(asked), asked.PublishMode or "ingress") == (
         given.TargetPort,
-        protocol_of(given),
+        get_protocol(given),
         given.PublishMode or "ingress",
     )
 
 
-def ended(task: Task) -> bool:
+def has_task_ended(task: Task) -> bool:
     return has_ended(task.status.state)

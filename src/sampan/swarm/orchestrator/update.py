@@ -25,11 +25,11 @@ from sampan.lib import log
 from sampan.lib.clock import Clock
 from sampan.lib.tasks import TaskGroup, tasks_beside
 from sampan.swarm.model import Node, Service, Task
-from sampan.swarm.orchestrator.rollout import GOING_ON, Rolling, begin_status, finish_status
-from sampan.swarm.orchestrator.starter import Starter
+from sampan.swarm.orchestrator.rollout import GOING_ON, RollingUpdate, mark_begun, mark_finished
+from sampan.swarm.orchestrator.starter import TaskStarter
 from sampan.swarm.orchestrator.tasks import Slot, is_slot_dirty, is_wanted
-from sampan.swarm.store.interface import Action, Event, Store
-from sampan.swarm.store.tables import Place, place_of
+from sampan.swarm.store.interface import Store, StoreAction, StoreEvent
+from sampan.swarm.store.tables import Place, get_place
 
 STOPPED = frozenset({"paused", "rollback_paused"})
 
@@ -41,16 +41,18 @@ logger = logging.getLogger(__name__)
 class Updates:
     """All updates that run. One for a service at most."""
 
-    def __init__(self, store: Store, clock: Clock, starter: Starter) -> None:
+    def __init__(self, store: Store, clock: Clock, starter: TaskStarter) -> None:
         self._store = store
         self._clock = clock
         self._starter = starter
-        self._running: dict[str, Rolling] = {}
+        self._running: dict[str, RollingUpdate] = {}
         self._requests: dict[str, Request] = {}
         self._wake = asyncio.Event()
 
     def consider(self, service: Service, slots: Sequence[Slot]) -> None:
-        """Called with each look at a service: `slots` are all that shall stay."""
+        """Start, replace or cancel the service's update as needed. `slots` are all that shall
+        stay.
+        """
         state = service.update_state
         running = self._running.get(service.id)
         if running is not None and running.is_for(service):
@@ -75,13 +77,13 @@ class Updates:
                     for event in commit.events:
                         self._note(event)
 
-    def _note(self, event: Event) -> None:
+    def _note(self, event: StoreEvent) -> None:
         item = event.item
         if isinstance(item, Task):
             running = self._running.get(item.service_id)
             if running is not None:
-                running.note(item, gone=event.action == Action.REMOVED)
-        elif isinstance(item, Service) and event.action == Action.REMOVED:
+                running.note(item, gone=event.action == StoreAction.REMOVED)
+        elif isinstance(item, Service) and event.action == StoreAction.REMOVED:
             self._cancel(item.id)
 
     def _cancel(self, service_id: str) -> None:
@@ -97,21 +99,21 @@ class Updates:
             requests, self._requests = self._requests, {}
             for service, slots in requests.values():
                 self._cancel(service.id)
-                rolling = Rolling(self._store, self._clock, self._starter, service, slots)
+                rolling = RollingUpdate(self._store, self._clock, self._starter, service, slots)
                 self._running[service.id] = rolling
                 rolling.task = group.create_task(self._carry_out(rolling))
 
-    async def _carry_out(self, rolling: Rolling) -> None:
-        """One update from its first status to its last."""
+    async def _carry_out(self, rolling: RollingUpdate) -> None:
+        """Run one update and record its status at the start and the end."""
         service_id = rolling.service.id
         try:
             if rolling.dirty:
-                await rolling.record(begin_status)
+                await rolling.record(mark_begun)
                 finished = await rolling.run()
             else:
                 finished = True
             if finished:
-                await rolling.record(finish_status)
+                await rolling.record(mark_finished)
         except SampanError as error:
             # the status still says that it goes on: the next look at the service starts it again
             logger.warning(log.fields("update failed", service=service_id, error=error.message))
@@ -120,15 +122,15 @@ class Updates:
                 del self._running[service_id]
         self._look_again(rolling)
 
-    def _look_again(self, rolling: Rolling) -> None:
-        """Slots that got dirty meanwhile (a second task in a slot) are taken by another round."""
+    def _look_again(self, rolling: RollingUpdate) -> None:
+        """Start another round for slots that became dirty during the update."""
         service = self._store.tables.find(Service, rolling.service.id)
         if service is None or rolling.stopped or not rolling.dirty:
             return
         slots: dict[Place, Slot] = {}
         for task in self._store.tables.tasks_of(service.id):
             if is_wanted(task):
-                slots.setdefault(place_of(task), []).append(task)
+                slots.setdefault(get_place(task), []).append(task)
         if self.has_dirty(service, slots.values()):
             self.consider(service, list(slots.values()))
 

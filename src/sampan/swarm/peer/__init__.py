@@ -1,1 +1,1 @@
-"""What nodes say to each other: HTTPS on the listen address, both ends known by certificate."""
+"""Calls between nodes: HTTPS on the listen address, both ends known by their certificates."""

@@ -6,7 +6,7 @@
         async for line in lines:            # bytes of one JSON value
             ...
 
-`Managers` is the list that a node knows, in the order to try. Failures that a manager reports are
+`KnownManagers` lists a node's managers, in the order to try. Failures that a manager reports are
 raised as what they were there (faults); Unreachable means that there was no answer at all.
 """
 
@@ -31,7 +31,7 @@ CONNECT_S = 1.5  # two attempts of TCP: after a partition, the next is tried soo
 STREAM_START_S = 20.0  # for a stream's first answer: a paused manager keeps its connections open
 
 
-class Unreachable(Unavailable):
+class NodeUnreachable(Unavailable):
     def __init__(self, address: str, why: object) -> None:
         super().__init__(f"manager {address} can't be reached: {why}")
 
@@ -41,7 +41,7 @@ class NoManager(Unavailable):
         super().__init__("no manager of the swarm can be reached")
 
 
-class Managers:
+class KnownManagers:
     """Addresses (host:port) of managers: the one that answered last first, others at random."""
 
     def __init__(self, addresses: Iterable[str]) -> None:
@@ -53,10 +53,10 @@ class Managers:
         return tuple(self._addresses)
 
     def replace(self, addresses: Iterable[str]) -> None:
-        """An empty list is no news: one manager must be known."""
+        """Replace the addresses, unless the new list is empty."""
         self._addresses = list(dict.fromkeys(addresses)) or self._addresses
 
-    def in_order(self) -> list[str]:
+    def list_in_order(self) -> list[str]:
         others = [address for address in self._addresses if address != self._favourite]
         random.shuffle(others)
         return [self._favourite, *others] if self._favourite in self._addresses else others
@@ -70,7 +70,7 @@ class Managers:
 
 
 class PeerClient:
-    """`tls` gives the context of the moment."""
+    """Calls other nodes. `tls` returns the current context."""
 
     def __init__(self, tls: Callable[[], ssl.SSLContext]) -> None:
         self._tls = tls
@@ -93,7 +93,7 @@ class PeerClient:
             ):
                 answer = await response.read()
         except TimeoutError as error:
-            raise Unreachable(address, reason_of(error)) from error
+            raise NodeUnreachable(address, reason_of(error)) from error
         if response.status != 200:
             raise faults.decode(answer)
         if method.reply is bytes:
@@ -101,7 +101,7 @@ class PeerClient:
         try:
             return msgspec.json.decode(answer, type=method.reply)
         except msgspec.DecodeError as error:
-            raise Unreachable(address, f"it answers something else: {error}") from error
+            raise NodeUnreachable(address, f"it answers something else: {error}") from error
 
     @asynccontextmanager
     async def stream(
@@ -114,7 +114,7 @@ class PeerClient:
                     opening = self.download(address, path, body, silence_s=silence_s)
                     chunks = await stack.enter_async_context(opening)
             except TimeoutError as error:
-                raise Unreachable(address, reason_of(error)) from error
+                raise NodeUnreachable(address, reason_of(error)) from error
             yield _split_lines(chunks)
 
     @asynccontextmanager
@@ -152,7 +152,7 @@ class PeerClient:
         Raises Unreachable, also when nothing arrives for `silence_s`.
         """
         if self._closed:
-            raise Unreachable(address, "the client is closed")
+            raise NodeUnreachable(address, "the client is closed")
         if self._session is None:
             self._session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0))
         limits = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=silence_s)
@@ -168,10 +168,10 @@ class PeerClient:
             ) as response:
                 yield response
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise Unreachable(address, reason_of(error)) from error
+            raise NodeUnreachable(address, reason_of(error)) from error
 
     async def aclose(self) -> None:
-        """For good."""
+        """Close the connections and refuse further calls."""
         self._closed = True
         if self._session is not None:
             await self._session.close()
@@ -183,15 +183,15 @@ class ManagerCaller:
     """A node's client together with the managers that the node knows."""
 
     client: PeerClient
-    managers: Managers
+    managers: KnownManagers
 
     async def ask(self, method: PeerMethod[Question, Reply], question: Question) -> Reply:
         """Call the first manager that can be reached. Raises NoManager, or that manager's error."""
-        failure: Unreachable | None = None
-        for address in self.managers.in_order():
+        failure: NodeUnreachable | None = None
+        for address in self.managers.list_in_order():
             try:
                 reply = await self.client.call(address, method, question)
-            except Unreachable as error:
+            except NodeUnreachable as error:
                 self.managers.failed(address)
                 failure = error
             else:

@@ -7,38 +7,39 @@ are recognised by the DNS name `swarm-manager` in their certificates, not by the
 
 import ssl
 
-from sampan.swarm.etcd.process import ROLE_NAME, TlsFiles
+from sampan.swarm.etcd.process import ROLE_NAME, NodeTlsFiles
 
 MANAGER_NAME = ROLE_NAME
 
 
-class Credentials:
-    """Contexts for a member. Raises OSError, ssl.SSLError for unusable files."""
+class NodeCredentials:
+    """A member's TLS contexts. Raises OSError, ssl.SSLError for unusable files."""
 
-    def __init__(self, files: TlsFiles) -> None:
+    def __init__(self, files: NodeTlsFiles) -> None:
         self.files = files
         self.refresh()
 
     def refresh(self) -> None:
-        self._client = self._context(ssl.PROTOCOL_TLS_CLIENT)
-        inner = self._context(ssl.PROTOCOL_TLS_SERVER)
+        """Read the files again; new connections use the result."""
+        self._client = self._make_context(ssl.PROTOCOL_TLS_CLIENT)
+        inner = self._make_context(ssl.PROTOCOL_TLS_SERVER)
         self._inner = inner
         if not hasattr(self, "_server"):
-            self._server = self._context(ssl.PROTOCOL_TLS_SERVER)
+            self._server = self._make_context(ssl.PROTOCOL_TLS_SERVER)
             self._server.sni_callback = self._choose
 
     def client(self) -> ssl.SSLContext:
-        """To call managers, and the own etcd."""
+        """Return the context for calls to other nodes and to the own etcd."""
         return self._client
 
     def server(self) -> ssl.SSLContext:
-        """One object for as long as this is; each handshake uses what is current."""
+        """Return the server's context: always the same object, but with the current certificate."""
         return self._server
 
     def _choose(self, connection: ssl.SSLObject, name: str | None, outer: ssl.SSLContext) -> None:
         connection.context = self._inner
 
-    def _context(self, purpose: int) -> ssl.SSLContext:
+    def _make_context(self, purpose: int) -> ssl.SSLContext:
         context = ssl.SSLContext(purpose)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.load_verify_locations(self.files.ca)
@@ -49,8 +50,8 @@ class Credentials:
         return context
 
 
-def stranger(root: bytes | None) -> ssl.SSLContext:
-    """For a node without a certificate: trusts `root` alone, or, to fetch it, whoever answers."""
+def make_stranger_context(root: bytes | None) -> ssl.SSLContext:
+    """Return a context without a certificate that trusts `root` alone; anybody if that is None."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     if root is None:

@@ -25,22 +25,22 @@ _STATUSES: dict[type[SampanError], int] = {
 _KINDS = {kind.__name__: kind for kind in _STATUSES}
 
 
-class Fault(msgspec.Struct, frozen=True, kw_only=True):
+class PeerFault(msgspec.Struct, frozen=True, kw_only=True):
     kind: str
     message: str
 
 
 def encode(error: SampanError) -> tuple[int, bytes]:
-    """Status and body."""
+    """Return the HTTP status and the body that report an error to another node."""
     kind = next((kind for kind in _STATUSES if isinstance(error, kind)), Internal)
-    fault = Fault(kind=kind.__name__, message=error.message)
+    fault = PeerFault(kind=kind.__name__, message=error.message)
     return _STATUSES.get(kind, 500), msgspec.json.encode(fault)
 
 
 def decode(body: bytes) -> SampanError:
-    """The failure to raise."""
+    """Return the error that another node's answer reports."""
     try:
-        fault = msgspec.json.decode(body, type=Fault)
+        fault = msgspec.json.decode(body, type=PeerFault)
     except msgspec.DecodeError:
         return Internal("a manager answered with an error that isn't understood")
     if fault.kind == NoQuorum.__name__:

@@ -1,7 +1,7 @@
 """The server that managers run for the other nodes, on the swarm's listen address.
 
 A `PeerRoute` says whom it serves: `ANYONE` (no certificate needed), `MEMBERS` (workers and
-managers) or `MANAGERS`. Its handler gets a `PeerCall`: the caller's `Identity`, the decoded body,
+managers) or `MANAGERS`. Its handler gets a `PeerCall`: the caller's identity, the decoded body,
 and ways to answer: one JSON value, or a stream for as long as both want. Most routes are made
 by a `PeerMethod` (methods.py).
 
@@ -22,7 +22,7 @@ from aiohttp import web
 from sampan.errors import Denied, Internal, InvalidArgument, SampanError, Unauthenticated
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
-from sampan.swarm.ca import Identity, identity_of
+from sampan.swarm.ca import NodeSubject, read_identity
 from sampan.swarm.peer import faults
 
 log = logging.getLogger(__name__)
@@ -35,14 +35,14 @@ STRANGERS_BODY_BYTES = 64 << 10  # a request for a certificate has some hundred 
 CLOSING_S = 1.0
 
 Body = TypeVar("Body")
-Admit = Callable[[Identity], Identity | None]
+Admit = Callable[[NodeSubject], NodeSubject | None]
 
 
 class PeerCall:
     """One request. `identity` is None for a stranger, on routes for ANYONE."""
 
     def __init__(
-        self, request: web.Request, identity: Identity | None, certificate: bytes | None
+        self, request: web.Request, identity: NodeSubject | None, certificate: bytes | None
     ) -> None:
         self.request = request
         self.identity = identity
@@ -55,11 +55,11 @@ class PeerCall:
 
     @property
     def remote_address(self) -> str:
-        """Where the caller comes from, without the port."""
+        """Return the caller's address, without the port."""
         return self.request.remote or ""
 
     async def body(self, kind: type[Body]) -> Body:
-        """Raises InvalidArgument."""
+        """Read and decode the JSON body. Raises InvalidArgument, also if it is too large."""
         most = STRANGERS_BODY_BYTES if self.identity is None else MAX_BODY_BYTES
         try:
             content = await self.request.clone(client_max_size=most).read()
@@ -100,7 +100,7 @@ class PeerRoute:
 
 
 class PeerServer:
-    """Routes are given before `listen`."""
+    """The HTTPS server for other nodes. Add routes before `listen`."""
 
     def __init__(self, tls: ssl.SSLContext, admit: Admit) -> None:
         self._tls = tls
@@ -111,10 +111,10 @@ class PeerServer:
 
     def add(self, routes: Iterable[PeerRoute]) -> None:
         for route in routes:
-            self._app.router.add_route(route.method, route.path, self._guarded(route))
+            self._app.router.add_route(route.method, route.path, self._guard(route))
 
     async def listen(self, listener: socket.socket) -> None:
-        """`listener` is bound; it is closed with the server."""
+        """Serve on a bound socket, which is closed with the server."""
         self._runner = web.AppRunner(
             self._app, access_log=None, shutdown_timeout=CLOSING_S, handler_cancellation=True
         )
@@ -123,21 +123,21 @@ class PeerServer:
         log.info(fields("swarm listening", address=listener.getsockname()))
 
     async def close(self) -> None:
-        """Streams that are open end."""
+        """Cancel all calls and stop listening."""
         for call in self._calls:
             call.cancel()
         if self._runner is not None:
             await self._runner.cleanup()
             self._runner = None
 
-    def _guarded(self, route: PeerRoute) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
+    def _guard(self, route: PeerRoute) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
         async def handle(request: web.Request) -> web.StreamResponse:
             task = asyncio.current_task()
             assert task is not None
             self._calls.add(task)
             try:
-                shown = _certificate_of(request)
-                call = PeerCall(request, self._caller(shown, route), shown)
+                shown = _read_certificate(request)
+                call = PeerCall(request, self._authorize(shown, route), shown)
                 return await route.handler(call)
             except SampanError as error:
                 status, body = faults.encode(error)
@@ -153,9 +153,9 @@ class PeerServer:
 
         return handle
 
-    def _caller(self, shown: bytes | None, route: PeerRoute) -> Identity | None:
-        """Raises Unauthenticated, Denied."""
-        identity = None if shown is None else self._admit(identity_of(shown))
+    def _authorize(self, shown: bytes | None, route: PeerRoute) -> NodeSubject | None:
+        """Return the caller's identity if it may use the route. Raises Unauthenticated, Denied."""
+        identity = None if shown is None else self._admit(read_identity(shown))
         if not route.roles:
             return identity
         if identity is None:
@@ -165,15 +165,15 @@ class PeerServer:
         return identity
 
 
-def _certificate_of(request: web.Request) -> bytes | None:
-    """PEM; its chain has been checked by the handshake."""
+def _read_certificate(request: web.Request) -> bytes | None:
+    """Return the caller's certificate as PEM; the handshake has checked its chain."""
     connection = request.transport.get_extra_info("ssl_object") if request.transport else None
     encoded = connection.getpeercert(binary_form=True) if connection else None
     return ssl.DER_cert_to_PEM_cert(encoded).encode() if encoded else None
 
 
-def bound(address: str, port: int) -> socket.socket:
-    """A listening socket for IPv4, IPv6, or (`::`) both. Raises OSError."""
+def bind_listener(address: str, port: int) -> socket.socket:
+    """Return a listening socket for IPv4, IPv6 or (`::`) both. Raises OSError."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     dual = address == "::" and socket.has_dualstack_ipv6()
     return socket.create_server((address, port), family=family, dualstack_ipv6=dual, backlog=512)

@@ -1,4 +1,4 @@
-"""Which of the nodes that fit is taken next: an order that each placement shifts.
+"""Chooses the next node among those that fit, in an order that each placement shifts.
 
     Levelled   fewest tasks of the service, then fewest tasks (nodes that failed it often last)
     Spread     first the label value with the fewest tasks of the service, level by level
@@ -11,7 +11,7 @@ import heapq
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Protocol
 
-from sampan.swarm.scheduler.constraints import label_value
+from sampan.swarm.scheduler.constraints import get_label_value
 from sampan.swarm.scheduler.nodeset import NodeInfo, NodeSet, Version
 
 Fits = Callable[[NodeInfo], bool]
@@ -20,7 +20,7 @@ Rank = tuple[int, int, int, str]  # penalty, tasks of the service, tasks, id
 
 class Choice(Protocol):
     def take(self, fits: Fits) -> NodeInfo | None:
-        """The best that fits; the caller then puts a task there."""
+        """Return the best node that fits; the caller must put a task there."""
         ...
 
 
@@ -45,18 +45,18 @@ class _Heap:
         heapq.heappush(self._entries, (self._rank(info, 1), info))
 
     def _rank(self, info: NodeInfo, more: int = 0) -> Rank:
-        penalty = info.penalty(self._version, self._now_ns)
+        penalty = info.compute_penalty(self._version, self._now_ns)
         own = info.by_service.get(self._version[0], 0)
         return penalty, own + more, info.active + more, info.node.id
 
 
 class Levelled:
-    """Nodes that the service isn't on come from the levels of load as they are needed."""
+    """Chooses by load. Nodes without tasks of the service come first, least loaded first."""
 
     def __init__(self, nodes: NodeSet, version: Version, now_ns: int) -> None:
-        known = nodes.known_to(version)
+        known = nodes.map_known_to(version)
         self._heap = _Heap(known.values(), version, now_ns)
-        self._others = self._unknown(nodes, set(known))
+        self._others = self._list_unused(nodes, set(known))
 
     def take(self, fits: Fits) -> NodeInfo | None:
         for info in self._others:
@@ -65,15 +65,15 @@ class Levelled:
                 return info
         return self._heap.take(fits)
 
-    def _unknown(self, nodes: NodeSet, known: set[str]) -> Iterator[NodeInfo]:
+    def _list_unused(self, nodes: NodeSet, known: set[str]) -> Iterator[NodeInfo]:
         for load in nodes.loads():
-            for info in nodes.at_load(load):
+            for info in nodes.list_at_load(load):
                 if info.node.id not in known:
                     known.add(info.node.id)  # it may rise to a level that is yet to come
                     yield info
 
 
-class Spread:
+class SpreadTree:
     """A tree over label values; its leaves are nodes."""
 
     def __init__(
@@ -85,15 +85,15 @@ class Spread:
     ) -> None:
         self.count = sum(info.by_service.get(version[0], 0) for info in infos)
         self._leaf: _Heap | None = None
-        self._branches: list[tuple[int, str, Spread]] = []
+        self._branches: list[tuple[int, str, SpreadTree]] = []
         if not descriptors:
             self._leaf = _Heap(infos, version, now_ns)
             return
         by_value: dict[str, list[NodeInfo]] = {}
         for info in infos:
-            by_value.setdefault(label_value(descriptors[0], info.node), []).append(info)
+            by_value.setdefault(get_label_value(descriptors[0], info.node), []).append(info)
         for value, members in by_value.items():
-            branch = Spread(members, descriptors[1:], version, now_ns)
+            branch = SpreadTree(members, descriptors[1:], version, now_ns)
             self._branches.append((branch.count, value, branch))
         heapq.heapify(self._branches)
 
@@ -114,7 +114,9 @@ class Spread:
         return None
 
 
-def choice_for(nodes: NodeSet, descriptors: Sequence[str], version: Version, now_ns: int) -> Choice:
+def make_choice(
+    nodes: NodeSet, descriptors: Sequence[str], version: Version, now_ns: int
+) -> Choice:
     if descriptors:
-        return Spread(list(nodes.all()), descriptors, version, now_ns)
+        return SpreadTree(list(nodes.all()), descriptors, version, now_ns)
     return Levelled(nodes, version, now_ns)

@@ -28,12 +28,12 @@ class Constraint:
     equal: bool
     value: str
 
-    def meets(self, found: str) -> bool:
+    def is_met_by(self, found: str) -> bool:
         return (self.value.casefold() == found.casefold()) == self.equal
 
 
 def parse(texts: Iterable[str]) -> list[Constraint]:
-    """Raises InvalidArgument."""
+    """Parse constraints like `key == value`. Raises InvalidArgument."""
     return [_parse_one(text) for text in texts]
 
 
@@ -50,29 +50,29 @@ def _parse_one(text: str) -> Constraint:
     raise InvalidArgument(f"constraint expected one operator from {', '.join(OPERATORS)}")
 
 
-def node_matches(texts: Iterable[str], node: Node) -> bool:
-    """All of them hold. Texts that aren't constraints don't count: the API refuses them."""
+def is_node_allowed(texts: Iterable[str], node: Node) -> bool:
+    """Return whether the node meets all constraints; true if one can't be parsed."""
     try:
         parsed = parse(texts)
     except InvalidArgument:
         return True
-    return all_hold(parsed, node)
+    return are_all_met(parsed, node)
 
 
-def all_hold(parsed: Iterable[Constraint], node: Node) -> bool:
-    return all(_holds(each, node) for each in parsed)
+def are_all_met(parsed: Iterable[Constraint], node: Node) -> bool:
+    return all(_is_met(each, node) for each in parsed)
 
 
-def _holds(constraint: Constraint, node: Node) -> bool:
+def _is_met(constraint: Constraint, node: Node) -> bool:
     key = constraint.key.casefold()
     if key == "node.ip":
-        return _meets_address(constraint, node.status.addr)
+        return _is_address_allowed(constraint, node.status.addr)
     if key.startswith(NODE_LABELS):
         labels = node.spec.Labels or {}
-        return constraint.meets(labels.get(constraint.key[len(NODE_LABELS) :], ""))
+        return constraint.is_met_by(labels.get(constraint.key[len(NODE_LABELS) :], ""))
     if key.startswith(ENGINE_LABELS):
         engine = node.description.engine_labels
-        return constraint.meets(engine.get(constraint.key[len(ENGINE_LABELS) :], ""))
+        return constraint.is_met_by(engine.get(constraint.key[len(ENGINE_LABELS) :], ""))
     found = {
         "node.id": node.id,
         "node.hostname": node.description.hostname,
@@ -80,11 +80,11 @@ def _holds(constraint: Constraint, node: Node) -> bool:
         "node.platform.os": node.description.os,
         "node.platform.arch": node.description.architecture,
     }.get(key)
-    return found is not None and constraint.meets(found)
+    return found is not None and constraint.is_met_by(found)
 
 
-def _meets_address(constraint: Constraint, found: str) -> bool:
-    """An address is a subnet of one; a text that is neither never matches."""
+def _is_address_allowed(constraint: Constraint, found: str) -> bool:
+    """Return whether the address meets the constraint's address or subnet; false for bad texts."""
     try:
         inside = ip_address(found) in ip_network(constraint.value, strict=False)
     except ValueError:
@@ -92,20 +92,20 @@ def _meets_address(constraint: Constraint, found: str) -> bool:
     return inside == constraint.equal
 
 
-def runs_platform(platforms: Sequence[PlatformSpec], node: Node) -> bool:
-    """One of them fits; an empty list, or an empty member, fits every node."""
+def has_platform(platforms: Sequence[PlatformSpec], node: Node) -> bool:
+    """Return whether the node has one of the platforms; empty lists and members match all."""
     if not platforms:
         return True
-    own = _go_name(node.description.architecture)
+    own = _get_go_name(node.description.architecture)
     return any(
-        (not each.Architecture or _go_name(each.Architecture) == own)
+        (not each.Architecture or _get_go_name(each.Architecture) == own)
         and (not each.OS or node.description.os == each.OS)
         for each in platforms
     )
 
 
-def label_value(descriptor: str, node: Node) -> str:
-    """What a spread preference spreads over; nodes without the label share the empty text."""
+def get_label_value(descriptor: str, node: Node) -> str:
+    """Return the node's value of the label that a spread preference names, or ""."""
     if descriptor.casefold().startswith(NODE_LABELS):
         return (node.spec.Labels or {}).get(descriptor[len(NODE_LABELS) :], "")
     if descriptor.casefold().startswith(ENGINE_LABELS):
@@ -113,5 +113,5 @@ def label_value(descriptor: str, node: Node) -> str:
     return ""
 
 
-def _go_name(architecture: str) -> str:
+def _get_go_name(architecture: str) -> str:
     return _GO_ARCHITECTURES.get(architecture, architecture)

@@ -1,4 +1,4 @@
-"""What a node must have for a task: each condition checks, and explains in how many it failed.
+"""The scheduler's filters: each checks a node, and explains on how many nodes it failed.
 
 Order: ready and active; resources; plugins; encryption; constraints; platform; host ports;
 replicas on the node; cluster volumes. A node counts for the first condition that it fails. The
@@ -11,9 +11,9 @@ from typing import ClassVar, Protocol, Self
 from sampan.errors import InvalidArgument
 from sampan.swarm.model import Network, NodePlugin, Task
 from sampan.swarm.networkmap import is_encrypted
-from sampan.swarm.orchestrator.policies import placement_of
+from sampan.swarm.orchestrator.policies import get_placement
 from sampan.swarm.scheduler import constraints
-from sampan.swarm.scheduler.nodeset import HostPort, NodeInfo, host_ports_of
+from sampan.swarm.scheduler.nodeset import HostPort, NodeInfo, list_fixed_host_ports
 from sampan.swarm.scheduler.resources import Amounts
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.tables import Tables
@@ -25,7 +25,7 @@ NO_SUITABLE_NODE = "no suitable node"
 class Filter(Protocol):
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
-        """None when the task doesn't ask for anything of this kind."""
+        """Return the filter for a task; None if the task asks for nothing of this kind."""
         ...
 
     def check(self, info: NodeInfo) -> bool: ...
@@ -39,10 +39,10 @@ class _Counted:
     WHY: ClassVar[str]
 
     def explain(self, count: int) -> str:
-        return f"{self.WHY} on {_nodes(count)}"
+        return f"{self.WHY} on {_format_nodes(count)}"
 
 
-def _nodes(count: int) -> str:
+def _format_nodes(count: int) -> str:
     return "1 node" if count == 1 else f"{count} nodes"
 
 
@@ -56,7 +56,7 @@ class ReadyFilter:
         return node.status.state == NodeState.READY and node.spec.Availability in {"", "active"}
 
     def explain(self, count: int) -> str:
-        return f"{_nodes(count)} not available for new tasks"
+        return f"{_format_nodes(count)} not available for new tasks"
 
 
 class ResourceFilter(_Counted):
@@ -84,7 +84,7 @@ class PluginFilter(_Counted):
 
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
-        wanted = frozenset(_wanted_plugins(task, tables))
+        wanted = frozenset(_list_wanted_plugins(task, tables))
         return cls(wanted) if wanted else None
 
     def check(self, info: NodeInfo) -> bool:
@@ -93,7 +93,7 @@ class PluginFilter(_Counted):
         return all(each in plugins or each.type not in types for each in self._wanted)
 
 
-def _wanted_plugins(task: Task, tables: Tables) -> Iterable[NodePlugin]:
+def _list_wanted_plugins(task: Task, tables: Tables) -> Iterable[NodePlugin]:
     container = task.spec.ContainerSpec
     for mount in (container.Mounts or ()) if container else ():
         options = mount.VolumeOptions
@@ -110,7 +110,7 @@ def _wanted_plugins(task: Task, tables: Tables) -> Iterable[NodePlugin]:
 
 
 class EncryptionFilter(_Counted):
-    """For tasks in encrypted networks."""
+    """Keeps tasks in encrypted networks off nodes without WireGuard."""
 
     WHY = "no WireGuard for encrypted networks"
 
@@ -132,13 +132,13 @@ class ConstraintFilter(_Counted):
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
         try:
-            wanted = constraints.parse(placement_of(task.spec).Constraints or ())
+            wanted = constraints.parse(get_placement(task.spec).Constraints or ())
         except InvalidArgument:  # the API refuses such
             return None
         return cls(wanted) if wanted else None
 
     def check(self, info: NodeInfo) -> bool:
-        return constraints.all_hold(self._wanted, info.node)
+        return constraints.are_all_met(self._wanted, info.node)
 
 
 class PlatformFilter(_Counted):
@@ -149,11 +149,11 @@ class PlatformFilter(_Counted):
 
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
-        platforms = placement_of(task.spec).Platforms
+        platforms = get_placement(task.spec).Platforms
         return cls(platforms) if platforms else None
 
     def check(self, info: NodeInfo) -> bool:
-        return constraints.runs_platform(self._platforms, info.node)
+        return constraints.has_platform(self._platforms, info.node)
 
 
 class HostPortFilter(_Counted):
@@ -164,7 +164,7 @@ class HostPortFilter(_Counted):
 
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
-        ports = host_ports_of(task)
+        ports = list_fixed_host_ports(task)
         return cls(ports) if ports else None
 
     def check(self, info: NodeInfo) -> bool:
@@ -177,7 +177,7 @@ class MaxReplicasFilter:
 
     @classmethod
     def of(cls, task: Task, tables: Tables) -> Self | None:
-        limit = placement_of(task.spec).MaxReplicas
+        limit = get_placement(task.spec).MaxReplicas
         return cls(task.service_id, limit) if limit else None
 
     def check(self, info: NodeInfo) -> bool:
@@ -218,8 +218,8 @@ ORDER: tuple[type[Filter], ...] = (
 )
 
 
-class Pipeline:
-    """The conditions of one task (and of all that are like it)."""
+class FilterPipeline:
+    """The filters of one task, and of all tasks like it."""
 
     def __init__(self, task: Task, tables: Tables) -> None:
         made = (kind.of(task, tables) for kind in ORDER)
@@ -231,7 +231,7 @@ class Pipeline:
         return all(each.check(info) for each in self._filters)
 
     def explain(self, infos: Iterable[NodeInfo]) -> str:
-        """Why none of these is taken: most frequent reason first."""
+        """Return why none of these nodes fits, most frequent reason first."""
         counts = dict.fromkeys(range(len(self._filters)), 0)
         for info in infos:
             for number, each in enumerate(self._filters):

@@ -13,9 +13,9 @@ from typing import TypeVar
 
 from sampan.lib.clock import NANOS
 from sampan.swarm.model import Node, Task
-from sampan.swarm.orchestrator.policies import HOST, protocol_of
+from sampan.swarm.orchestrator.policies import HOST, get_protocol
 from sampan.swarm.orchestrator.tasks import is_wanted
-from sampan.swarm.scheduler.resources import Amounts, Piece, pieces_of
+from sampan.swarm.scheduler.resources import Amounts, Piece, list_pieces
 from sampan.swarm.states import TaskState
 from sampan.wire.services import PortConfig
 
@@ -27,17 +27,17 @@ HostPort = tuple[str, int]
 Key = TypeVar("Key")
 
 
-def host_ports(ports: Iterable[PortConfig]) -> list[HostPort]:
-    """Those that are asked for by number on the node itself."""
+def filter_host_ports(ports: Iterable[PortConfig]) -> list[HostPort]:
+    """Return the host-mode ports that ask for a certain number."""
     return [
-        (protocol_of(port), port.PublishedPort)
+        (get_protocol(port), port.PublishedPort)
         for port in ports
         if port.PublishMode == HOST and port.PublishedPort
     ]
 
 
-def host_ports_of(task: Task) -> list[HostPort]:
-    return host_ports(task.endpoint.ports) if task.endpoint else []
+def list_fixed_host_ports(task: Task) -> list[HostPort]:
+    return filter_host_ports(task.endpoint.ports) if task.endpoint else []
 
 
 class NodeInfo:
@@ -54,7 +54,7 @@ class NodeInfo:
         self._failures: dict[Version, list[int]] = {}
 
     def refresh(self, node: Node) -> None:
-        """The node as it is now; its tasks stay."""
+        """Take the node's new version, keeping its tasks."""
         if node.description.resources != self.node.description.resources:
             self.free = Amounts.of(node.description.resources)
             for task in self.tasks.values():
@@ -65,8 +65,8 @@ class NodeInfo:
         self.drop(task.id)
         self.tasks[task.id] = task
         self.free.take(Amounts.of_task(task))
-        self.pieces.update(pieces_of(task.generic_resources))
-        for port in host_ports_of(task):
+        self.pieces.update(list_pieces(task.generic_resources))
+        for port in list_fixed_host_ports(task):
             self.ports[port] = self.ports.get(port, 0) + 1
         if is_wanted(task):
             self.active += 1
@@ -77,8 +77,8 @@ class NodeInfo:
         if task is None:
             return None
         self.free.give_back(Amounts.of_task(task))
-        self.pieces.difference_update(pieces_of(task.generic_resources))
-        for port in host_ports_of(task):
+        self.pieces.difference_update(list_pieces(task.generic_resources))
+        for port in list_fixed_host_ports(task):
             self.ports[port] -= 1
             if not self.ports[port]:
                 del self.ports[port]
@@ -90,28 +90,29 @@ class NodeInfo:
         return task
 
     def note_failure(self, version: Version, moment_ns: int) -> None:
-        recent = self._recent(version, moment_ns)
+        recent = self._list_recent(version, moment_ns)
         self._failures[version] = [*recent, moment_ns]
 
-    def penalty(self, version: Version, now_ns: int) -> int:
-        """Its recent failures, once they are many; else 0."""
-        count = len(self._recent(version, now_ns))
+    def compute_penalty(self, version: Version, now_ns: int) -> int:
+        """Return the number of the version's recent failures here if they are many, else 0."""
+        count = len(self._list_recent(version, now_ns))
         return count if count >= MANY_FAILURES else 0
 
     def failing_versions(self) -> Iterable[Version]:
         return self._failures
 
-    def _recent(self, version: Version, now_ns: int) -> list[int]:
+    def _list_recent(self, version: Version, now_ns: int) -> list[int]:
         moments = self._failures.get(version, [])
         return [moment for moment in moments if moment > now_ns - FAILURES_NS]
 
 
 def holds_place(task: Task) -> bool:
+    """Return whether the task takes resources: it is assigned to a node and hasn't ended."""
     return bool(task.node_id) and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
 
 
 class NodeSet:
-    """All nodes. `put_task` and `drop_task` may be told the same twice."""
+    """All nodes with their tasks. `put_task` and `drop_task` are idempotent."""
 
     def __init__(self) -> None:
         self._infos: dict[str, NodeInfo] = {}
@@ -167,15 +168,15 @@ class NodeSet:
             info.note_failure(version, moment_ns)
             self._failing.setdefault(version, {})[task.node_id] = info
 
-    def known_to(self, version: Version) -> dict[str, NodeInfo]:
-        """Nodes that have tasks of the service, or failures of this version."""
+    def map_known_to(self, version: Version) -> dict[str, NodeInfo]:
+        """Return the nodes that have tasks of the service, or failures of this version."""
         return {**self._by_service.get(version[0], {}), **self._failing.get(version, {})}
 
     def loads(self) -> list[int]:
-        """The numbers of active tasks that nodes have, ascending."""
+        """Return the distinct numbers of active tasks that nodes have, ascending."""
         return sorted(self._levels)
 
-    def at_load(self, load: int) -> list[NodeInfo]:
+    def list_at_load(self, load: int) -> list[NodeInfo]:
         return list(self._levels.get(load, {}).values())
 
     def _relist(self, info: NodeInfo, before: int, service_id: str) -> None:
@@ -190,7 +191,7 @@ class NodeSet:
 
     @staticmethod
     def _unlist(index: dict[Key, dict[str, NodeInfo]], key: Key, node_id: str) -> None:
-        """Any of the indexes."""
+        """Remove a node from one entry of an index, and the entry if it is empty then."""
         group = index.get(key)
         if group is not None:
             group.pop(node_id, None)

@@ -21,7 +21,7 @@ Piece = tuple[str, str]  # kind and name
 
 @dataclass(slots=True)
 class Amounts:
-    """What is free of a node; or, never changed then, what a task wants."""
+    """The resources that a node has free, or that a task reserves."""
 
     nano_cpus: int = 0
     memory_bytes: int = 0
@@ -33,13 +33,13 @@ class Amounts:
             return cls()
         kinds: dict[str, int] = {}
         for resource in asked.GenericResources or ():
-            for kind, count in _counted(resource):
+            for kind, count in _count(resource):
                 kinds[kind] = kinds.get(kind, 0) + count
         return cls(asked.NanoCPUs, asked.MemoryBytes, kinds)
 
     @classmethod
     def of_task(cls, task: Task) -> Self:
-        """Its reservations; limits don't count."""
+        """Return the task's reservations; limits don't count."""
         asked = task.spec.Resources
         return cls.of(asked.Reservations if asked else None)
 
@@ -48,7 +48,7 @@ class Amounts:
         return not (self.nano_cpus or self.memory_bytes or self.kinds)
 
     def covers(self, wanted: Self) -> bool:
-        """What isn't asked for isn't looked at, however little there is."""
+        """Return whether there is enough of each resource that `wanted` asks for."""
         return (
             (not wanted.nano_cpus or wanted.nano_cpus <= self.nano_cpus)
             and (not wanted.memory_bytes or wanted.memory_bytes <= self.memory_bytes)
@@ -68,22 +68,22 @@ class Amounts:
             self.kinds[kind] = self.kinds.get(kind, 0) + sign * count
 
 
-def _counted(resource: GenericResource) -> Iterator[tuple[str, int]]:
+def _count(resource: GenericResource) -> Iterator[tuple[str, int]]:
     if resource.NamedResourceSpec is not None:
         yield resource.NamedResourceSpec.Kind, 1
     if resource.DiscreteResourceSpec is not None:
         yield resource.DiscreteResourceSpec.Kind, resource.DiscreteResourceSpec.Value
 
 
-def pieces_of(resources: Iterable[GenericResource] | None) -> list[Piece]:
+def list_pieces(resources: Iterable[GenericResource] | None) -> list[Piece]:
     found = (resource.NamedResourceSpec for resource in resources or ())
     return [(named.Kind, named.Value) for named in found if named is not None]
 
 
-def assign(
+def assign_resources(
     wanted: Mapping[str, int], has: Iterable[Piece], taken: Iterable[Piece]
 ) -> tuple[GenericResource, ...]:
-    """Which generic resources a task gets; there are enough of them."""
+    """Choose a task's generic resources among those not `taken`; there must be enough."""
     pieces, gone = list(has), set(taken)
     given: list[GenericResource] = []
     for kind, count in wanted.items():

@@ -15,17 +15,17 @@ import msgspec
 from sampan.lib.clock import Clock
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Node, Task, Volume
-from sampan.swarm.moving import moving_volumes, whereabouts
-from sampan.swarm.orchestrator.policies import placement_of
-from sampan.swarm.orchestrator.tasks import is_wanted, matters_to_placement
+from sampan.swarm.orchestrator.policies import get_placement
+from sampan.swarm.orchestrator.tasks import affects_placement, is_wanted
 from sampan.swarm.reconciler import Group, Reconciler
-from sampan.swarm.scheduler.choice import choice_for
-from sampan.swarm.scheduler.filters import Pipeline
+from sampan.swarm.scheduler.choice import make_choice
+from sampan.swarm.scheduler.filters import FilterPipeline
 from sampan.swarm.scheduler.nodeset import NodeInfo, NodeSet, Version, holds_place
-from sampan.swarm.scheduler.resources import Amounts, assign, pieces_of
+from sampan.swarm.scheduler.resources import Amounts, assign_resources, list_pieces
 from sampan.swarm.states import TaskState, has_ended
-from sampan.swarm.store.interface import Action, Event, Store, Update
-from sampan.swarm.store.tables import Tables, place_of
+from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
+from sampan.swarm.store.tables import Tables, get_place
+from sampan.swarm.volume_moves import locate_volume, map_moving_volumes
 
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
@@ -51,7 +51,7 @@ class Scheduler(Reconciler[Key]):
                 self._wait_for_node(task)
         return list(self._waiting)
 
-    def keys(self, event: Event) -> Iterable[Key]:
+    def keys(self, event: StoreEvent) -> Iterable[Key]:
         if isinstance(event.item, Node):
             return self._note_node(event, event.item)
         if isinstance(event.item, Volume):
@@ -78,21 +78,21 @@ class Scheduler(Reconciler[Key]):
 
     # --- what happens ------------------------------------------------------------------------
 
-    def _note_node(self, event: Event, node: Node) -> Iterable[Key]:
-        if event.action == Action.REMOVED:
+    def _note_node(self, event: StoreEvent, node: Node) -> Iterable[Key]:
+        if event.action == StoreAction.REMOVED:
             self._nodes.drop_node(node.id)
         else:
             self._nodes.put_node(node, self.tables.tasks_on(node.id))
-        return list(self._waiting) if matters_to_placement(event) else ()
+        return list(self._waiting) if affects_placement(event) else ()
 
-    def _note_task(self, action: Action, task: Task, old: Task | None) -> Iterable[Key]:
-        if action == Action.REMOVED or not holds_place(task):
+    def _note_task(self, action: StoreAction, task: Task, old: Task | None) -> Iterable[Key]:
+        if action == StoreAction.REMOVED or not holds_place(task):
             self._nodes.drop_task(task)
             if old is not None and holds_place(old):
                 self._note_end(task)
         else:
             self._nodes.put_task(task)
-        if action != Action.REMOVED and _is_pending(task):
+        if action != StoreAction.REMOVED and _is_pending(task):
             new = old is None or not _is_pending(old)
             return (self._wait_for_node(task),) if new else ()
         self._stop_waiting(task)
@@ -106,12 +106,12 @@ class Scheduler(Reconciler[Key]):
             self.ask_at(key, max(now_ns, self._tried_ns.get(key, 0) + RETRY_NS))
 
     def _wait_for_node(self, task: Task) -> Key:
-        key = _key_of(task)
+        key = _make_key(task)
         self._waiting.setdefault(key, {})[task.id] = None
         return key
 
     def _stop_waiting(self, task: Task) -> None:
-        for key in {_key_of(task), (task.service_id, task.spec_version, "")}:
+        for key in {_make_key(task), (task.service_id, task.spec_version, "")}:
             waiting = self._waiting.get(key)
             if waiting is not None:
                 waiting.pop(task.id, None)
@@ -124,13 +124,13 @@ class Scheduler(Reconciler[Key]):
     def _place(self, tasks: Sequence[Task]) -> Iterator[Group]:
         first = tasks[0]
         version: Version = (first.service_id, first.spec_version)
-        pipeline = Pipeline(first, self.tables)
-        choice = choice_for(self._nodes, _spread_over(first), version, self.clock.now_ns())
+        pipeline = FilterPipeline(first, self.tables)
+        choice = make_choice(self._nodes, _list_spread_labels(first), version, self.clock.now_ns())
         why = ""
         for task in tasks:
-            home = home_of(task, self.tables)
+            home = find_home(task, self.tables)
             if home.why:
-                yield self._left_waiting(task, home.why)
+                yield self._plan_waiting(task, home.why)
                 continue
             info = home.take(self._nodes, pipeline.fits)
             if info is None and not home.only:
@@ -139,24 +139,24 @@ class Scheduler(Reconciler[Key]):
                 yield [Update(self._put(task, info, ASSIGNED))]
                 continue
             why = why or pipeline.explain(self._nodes.all())
-            yield self._left_waiting(task, why)
+            yield self._plan_waiting(task, why)
         self.checks += pipeline.checks
 
     def _confirm(self, task: Task) -> list[Group]:
         info = self._nodes.find(task.node_id)
         infos = [] if info is None else [info]
-        pipeline = Pipeline(task, self.tables)
+        pipeline = FilterPipeline(task, self.tables)
         if info is not None and pipeline.fits(info):
             return [[Update(self._put(task, info, CONFIRMED))]]
-        return [self._left_waiting(task, pipeline.explain(infos))]
+        return [self._plan_waiting(task, pipeline.explain(infos))]
 
     def _put(self, task: Task, info: NodeInfo, message: str) -> Task:
         wanted = Amounts.of_task(task).kinds
-        has = pieces_of(info.node.description.resources.GenericResources)
+        has = list_pieces(info.node.description.resources.GenericResources)
         assigned = msgspec.structs.replace(
             task,
             node_id=info.node.id,
-            generic_resources=assign(wanted, has, info.pieces) if wanted else (),
+            generic_resources=assign_resources(wanted, has, info.pieces) if wanted else (),
             status=msgspec.structs.replace(
                 task.status,
                 state=TaskState.ASSIGNED,
@@ -168,7 +168,7 @@ class Scheduler(Reconciler[Key]):
         self._nodes.put_task(assigned)
         return assigned
 
-    def _left_waiting(self, task: Task, why: str) -> Group:
+    def _plan_waiting(self, task: Task, why: str) -> Group:
         if task.status.err == why:
             return []
         status = msgspec.structs.replace(task.status, timestamp_ns=self.clock.now_ns(), err=why)
@@ -181,18 +181,18 @@ def _is_pending(task: Task) -> bool:
     )
 
 
-def _key_of(task: Task) -> Key:
+def _make_key(task: Task) -> Key:
     return task.service_id, task.spec_version, task.id if task.node_id else ""
 
 
-def _spread_over(task: Task) -> list[str]:
-    preferences = placement_of(task.spec).Preferences or ()
+def _list_spread_labels(task: Task) -> list[str]:
+    preferences = get_placement(task.spec).Preferences or ()
     return [each.Spread.SpreadDescriptor for each in preferences if each.Spread]
 
 
 @dataclass(frozen=True, slots=True)
 class Home:
-    """`only`: no other node will do. `why`: none will, for now."""
+    """The node with a task's volumes. With `only` no other will do; `why` says that none will."""
 
     node_id: str = ""
     only: bool = False
@@ -203,19 +203,22 @@ class Home:
         return info if info is not None and fits(info) else None
 
 
-def home_of(task: Task, tables: Tables) -> Home:
-    for name, mode in moving_volumes(task).items():
-        found = whereabouts(tables, task, name, mode)
+def find_home(task: Task, tables: Tables) -> Home:
+    """Return the node on which the task should stay with its moving volumes, if any."""
+    for name, mode in map_moving_volumes(task).items():
+        found = locate_volume(tables, task, name, mode)
         if found.why:
             return Home(why=found.why)
         if found.node_id:
             return (
-                Home(found.node_id, only=bool(found.mark)) if not _leaves(task, tables) else Home()
+                Home(found.node_id, only=bool(found.mark))
+                if not _is_leaving(task, tables)
+                else Home()
             )
     return Home()
 
 
-def _leaves(task: Task, tables: Tables) -> bool:
-    """The one before it was told to go to another node (rebalance)."""
-    slot = tables.tasks_at(place_of(task))
+def _is_leaving(task: Task, tables: Tables) -> bool:
+    """Return whether the task's predecessor was marked to move to another node."""
+    slot = tables.tasks_at(get_place(task))
     return any(each.moves and is_wanted(each) for each in slot if each.id != task.id)

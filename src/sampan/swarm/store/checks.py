@@ -1,4 +1,4 @@
-"""What a transaction may do, as far as a replica can tell: the same for every store.
+"""The checks of a transaction against a replica, the same for every store.
 
 An object may be in a transaction once. Names are judged against the state before: a name that a
 transaction frees isn't free for another object of the same transaction.
@@ -9,16 +9,16 @@ from collections.abc import Sequence
 from sampan.swarm.store.interface import (
     Change,
     Create,
-    NameTaken,
     ObjectMissing,
+    ObjectNameTaken,
     OutOfDate,
     Remove,
 )
 from sampan.swarm.store.tables import Tables
 
 
-def check(tables: Tables, changes: Sequence[Change]) -> None:
-    """Raises OutOfDate, ObjectMissing, NameTaken."""
+def check_changes(tables: Tables, changes: Sequence[Change]) -> None:
+    """Raise OutOfDate, ObjectMissing or NameTaken if the changes conflict with the tables."""
     objects: set[tuple[str, str]] = set()
     names: set[tuple[str, str]] = set()
     for change in changes:
@@ -32,7 +32,7 @@ def check(tables: Tables, changes: Sequence[Change]) -> None:
             continue
         holder = tables.find_named(type(item), name)
         if (item.KIND, name) in names or (holder is not None and holder.id != item.id):
-            raise NameTaken(item.KIND, name)
+            raise ObjectNameTaken(item.KIND, name)
         names.add((item.KIND, name))
 
 

@@ -24,25 +24,25 @@ from sampan.swarm.etcd.client import (
     EtcdClient,
     EtcdRefused,
     EtcdSilent,
-    encoded,
+    encode_base64,
     read_value,
 )
-from sampan.swarm.store.checks import check
+from sampan.swarm.store.checks import check_changes
+from sampan.swarm.store.encryption import ObjectCipher
 from sampan.swarm.store.freshness import Freshness
 from sampan.swarm.store.interface import (
     Change,
-    Commit,
     Create,
-    NameTaken,
     NoQuorum,
     ObjectMissing,
+    ObjectNameTaken,
     OutOfDate,
     Remove,
+    StoreCommit,
 )
 from sampan.swarm.store.lanes import PATIENCE_S, Done, Lanes, Lost, Transaction
-from sampan.swarm.store.memory import stamped
-from sampan.swarm.store.replica import PREFIX, Replica, key_of
-from sampan.swarm.store.sealing import Sealer
+from sampan.swarm.store.memory import stamp_object
+from sampan.swarm.store.replica import PREFIX, Replica, make_key
 from sampan.swarm.store.tables import Tables
 from sampan.swarm.store.watch import Watchers
 
@@ -60,12 +60,12 @@ class WriteRefused(Internal):
 
 
 class EtcdStore:
-    """Made by `opened`. `own_member`: the etcd is this manager's own."""
+    """The store on etcd; use `opened`. `own_member` says that the etcd is this manager's own."""
 
     def __init__(
         self,
         client: EtcdClient,
-        sealer: Sealer,
+        sealer: ObjectCipher,
         writer: str,
         clock: Callable[[], int] = gotime.now_ns,
         prefix: str = PREFIX,
@@ -89,14 +89,14 @@ class EtcdStore:
     async def opened(
         cls,
         client: EtcdClient,
-        sealer: Sealer,
+        sealer: ObjectCipher,
         writer: str,
         prefix: str = PREFIX,
         *,
         own_member: bool = True,
         trouble: Callable[[], str] = lambda: "",
     ) -> AsyncIterator["EtcdStore"]:
-        """The replica is loaded when this is entered. `trouble`: why the own member doesn't run.
+        """Load the replica and keep it current while entered. `trouble` says why etcd doesn't run.
 
         Raises EtcdSilent, EtcdRefused.
         """
@@ -117,11 +117,11 @@ class EtcdStore:
         with suppress(NoQuorum):
             await self._wait_for(await self._freshness.revision(), CATCH_UP_S)
 
-    def watch(self) -> AbstractContextManager[AsyncIterator[Commit]]:
+    def watch(self) -> AbstractContextManager[AsyncIterator[StoreCommit]]:
         return self._watchers.watch()
 
     async def apply(self, *changes: Change) -> int:
-        check(self.tables, changes)
+        check_changes(self.tables, changes)
         if not changes:
             return self.tables.revision
         try:
@@ -135,12 +135,14 @@ class EtcdStore:
             return outcome.revision
         answers = await self._ask_why(changes)
         with suppress(NoQuorum):  # so that who reads again reads what was in the way
-            await self._wait_for(max(map(_mod_revision, answers)), CATCH_UP_S)
-        raise _reason(changes, answers)
+            await self._wait_for(max(map(_read_revision, answers)), CATCH_UP_S)
+        raise _explain_refusal(changes, answers)
 
     async def _commit(self, changes: Sequence[Change]) -> Done | Lost:
-        """Raises EtcdSilent, EtcdRefused."""
-        transaction = self._transaction(changes)
+        """Write the changes once; in a full etcd removals still work. Raises EtcdSilent,
+        EtcdRefused.
+        """
+        transaction = self._make_transaction(changes)
         try:
             return await self._lanes.commit(transaction)
         except EtcdRefused as error:
@@ -149,15 +151,15 @@ class EtcdStore:
         return await self._lanes.commit_removals(transaction)
 
     async def _ask_why(self, changes: Sequence[Change]) -> list[Answer]:
-        """The object's and the name's key of each change, after it was refused."""
+        """Read the object's key and the name's key of each change in a refused transaction."""
         reads = []
         for change in changes:
             item = change.item
             named = item.unique_name is not None and not isinstance(change, Remove)
             nothing = self._prefix + NOTHING
-            name_key = self._name_key(item.KIND, item.unique_name or "") if named else nothing
-            reads.append({"key": encoded(key_of(item, self._prefix)), "keys_only": True})
-            reads.append({"key": encoded(name_key)})
+            name_key = self._make_name_key(item.KIND, item.unique_name or "") if named else nothing
+            reads.append({"key": encode_base64(make_key(item, self._prefix)), "keys_only": True})
+            reads.append({"key": encode_base64(name_key)})
         body = {"success": [{"request_range": read} for read in reads]}
         try:
             answer = await self._client.call("/v3/kv/txn", body)
@@ -168,28 +170,28 @@ class EtcdStore:
     async def _wait_for(self, revision: int, patience_s: float) -> None:
         try:
             async with asyncio.timeout(patience_s):
-                await self._replica.reached(revision)
+                await self._replica.wait_for_revision(revision)
         except TimeoutError:
             raise NoQuorum(self._trouble()) from None
 
     async def _catch_up(self) -> None:
-        """The own member may have been away: let it hear of what was agreed, if it can."""
+        """Let the own member catch up with the quorum if it can, then load the replica."""
         with suppress(EtcdSilent):
-            query = {"key": encoded(self._prefix), "count_only": True}
+            query = {"key": encode_base64(self._prefix), "count_only": True}
             await self._client.call("/v3/kv/range", query, timeout_s=PATIENCE_S)
         await self._replica.load()
 
-    def _transaction(self, changes: Sequence[Change]) -> Transaction:
+    def _make_transaction(self, changes: Sequence[Change]) -> Transaction:
         transaction, now_ns = Transaction(), self._clock()
         for change in changes:
             item = change.item
-            key = key_of(item, self._prefix)
+            key = make_key(item, self._prefix)
             version = 0 if isinstance(change, Create) else item.version
-            transaction.compare.append(_unchanged(key, version))
+            transaction.compare.append(_compare_revision(key, version))
             if isinstance(change, Remove):
                 transaction.success.append(_delete(key))
             else:
-                stored = stamped(item, 0, now_ns, is_new=isinstance(change, Create))
+                stored = stamp_object(item, 0, now_ns, is_new=isinstance(change, Create))
                 transaction.success.append(_put(key, self._sealer.seal(key, stored)))
             self._add_names(transaction, change)
         return transaction
@@ -201,21 +203,21 @@ class EtcdStore:
         before = None if old is None else old.unique_name
         after = None if isinstance(change, Remove) else item.unique_name
         if before is not None and before != after:
-            transaction.success.append(_delete(self._name_key(item.KIND, before)))
+            transaction.success.append(_delete(self._make_name_key(item.KIND, before)))
         if after is not None and before != after:
-            key = self._name_key(item.KIND, after)
-            transaction.compare.append(_unchanged(key, 0))
+            key = self._make_name_key(item.KIND, after)
+            transaction.compare.append(_compare_revision(key, 0))
             transaction.success.append(_put(key, item.id.encode()))
 
-    def _name_key(self, kind: str, name: str) -> str:
+    def _make_name_key(self, kind: str, name: str) -> str:
         return f"{self._prefix}name/{kind}/{name}"
 
 
-def _reason(changes: Sequence[Change], answers: Sequence[Answer]) -> Exception:
-    """Why the comparisons failed: answers are pairs, of the object and of its name."""
+def _explain_refusal(changes: Sequence[Change], answers: Sequence[Answer]) -> Exception:
+    """Return the error for a refused transaction; `answers` alternate object and name."""
     for change, there, name in zip(changes, answers[::2], answers[1::2], strict=True):
         item = change.item
-        found = _mod_revision(there)
+        found = _read_revision(there)
         if isinstance(change, Create):
             if found:
                 return OutOfDate()
@@ -224,21 +226,21 @@ def _reason(changes: Sequence[Change], answers: Sequence[Answer]) -> Exception:
         elif found != item.version:
             return OutOfDate()
         if read_value(name) not in {"", item.id}:
-            return NameTaken(item.KIND, item.unique_name or "")
+            return ObjectNameTaken(item.KIND, item.unique_name or "")
     return OutOfDate()
 
 
-def _mod_revision(read: Answer) -> int:
+def _read_revision(read: Answer) -> int:
     return max((int(value["mod_revision"]) for value in read.get("kvs", [])), default=0)
 
 
-def _unchanged(key: str, revision: int) -> Answer:
-    return {"key": encoded(key), "target": "MOD", "mod_revision": str(revision)}
+def _compare_revision(key: str, revision: int) -> Answer:
+    return {"key": encode_base64(key), "target": "MOD", "mod_revision": str(revision)}
 
 
 def _put(key: str, value: bytes) -> Answer:
-    return {"request_put": {"key": encoded(key), "value": encoded(value)}}
+    return {"request_put": {"key": encode_base64(key), "value": encode_base64(value)}}
 
 
 def _delete(key: str) -> Answer:
-    return {"request_delete_range": {"key": encoded(key)}}
+    return {"request_delete_range": {"key": encode_base64(key)}}

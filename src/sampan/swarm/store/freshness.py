@@ -1,4 +1,4 @@
-"""What any manager has confirmed is true on this one: how far the replica has to be for that.
+"""Finds the revision that a replica needs to have all that any manager has confirmed.
 
 Each transaction writes its lane (see lanes), so the newest lane says how far the store is. Asked of
 the quorum, that holds for all that was confirmed before the question; one question serves everybody
@@ -8,7 +8,13 @@ has is told, and the question isn't asked again for a while.
 
 import asyncio
 
-from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, EtcdSilent, encoded, range_end
+from sampan.swarm.etcd.client import (
+    EtcdClient,
+    EtcdRefused,
+    EtcdSilent,
+    encode_base64,
+    find_range_end,
+)
 
 PATIENCE_S = 2.0  # an election takes less
 SILENCE_S = 10.0
@@ -25,7 +31,9 @@ class Freshness:
         self._silent_until = 0.0
 
     async def revision(self) -> int:
-        """Of the newest transaction that anybody may know of; 0 if there is no telling."""
+        """Return the revision of the newest confirmed transaction; 0 if the quorum doesn't
+        answer.
+        """
         asked = self._asked
         async with self._lock:
             if self._answered > asked:  # begun and answered since
@@ -40,8 +48,8 @@ class Freshness:
         if loop.time() < self._silent_until:
             return 0
         query = {
-            "key": encoded(self._lanes),
-            "range_end": encoded(range_end(self._lanes)),
+            "key": encode_base64(self._lanes),
+            "range_end": encode_base64(find_range_end(self._lanes)),
             "keys_only": True,
         }
         try:

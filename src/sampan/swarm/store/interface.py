@@ -29,7 +29,7 @@ class OutOfDate(SampanError):
 
 
 class NoQuorum(Unavailable):
-    """`trouble`: what is known of the own part of the store."""
+    """A write can't be made durable. `trouble` says why the own etcd member doesn't run."""
 
     def __init__(self, trouble: str = "") -> None:
         super().__init__(
@@ -44,28 +44,28 @@ class ObjectMissing(NotFound):
         super().__init__(f"{kind} {name} not found")
 
 
-class NameTaken(AlreadyExists):
+class ObjectNameTaken(AlreadyExists):
     def __init__(self, kind: str, name: str) -> None:
         super().__init__(f"name conflicts with an existing object: {kind} {name} already exists")
 
 
 @dataclass(frozen=True, slots=True)
 class Create:
-    """Raises NameTaken; an id that exists is OutOfDate."""
+    """Creates an object. A name in use raises NameTaken, an id in use OutOfDate."""
 
     item: Object
 
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """`item.version` is the version it was made from."""
+    """Replaces an object, if `item.version` is still its version."""
 
     item: Object
 
 
 @dataclass(frozen=True, slots=True)
 class Remove:
-    """`item.version` counts as with Update."""
+    """Removes an object, if `item.version` is still its version."""
 
     item: Object
 
@@ -73,27 +73,27 @@ class Remove:
 Change = Create | Update | Remove
 
 
-class Action(StrEnum):
+class StoreAction(StrEnum):
     CREATED = "created"
     UPDATED = "updated"
     REMOVED = "removed"
 
 
 @dataclass(frozen=True, slots=True)
-class Event:
-    """`old` is None for a creation. For a removal `item` is the last that was there."""
+class StoreEvent:
+    """One object's change. `old` is None for a creation; for a removal `item` is the last state."""
 
-    action: Action
+    action: StoreAction
     item: Object
     old: Object | None
 
 
 @dataclass(frozen=True, slots=True)
-class Commit:
+class StoreCommit:
     """One transaction, maybe another manager's. The tables had it when it was handed out."""
 
     revision: int
-    events: tuple[Event, ...]
+    events: tuple[StoreEvent, ...]
 
     def touches(self, *kinds: type[Object]) -> bool:
         """Return whether an object of one of these kinds has changed."""
@@ -101,27 +101,30 @@ class Commit:
 
 
 class Store(Protocol):
-    """On one event loop; not thread-safe."""
+    """The swarm's objects. Use it on one event loop; it isn't thread-safe."""
 
     @property
     def tables(self) -> Tables:
-        """The replica; never changed but by the store, between awaits of the reader."""
+        """Return the replica. Only the store changes it, and only while the reader awaits."""
         ...
 
     async def apply(self, *changes: Change) -> int:
-        """One transaction; the revision that it became. At most `max_changes` of them.
+        """Write up to `max_changes` changes in one transaction, and return its revision.
 
         Raises OutOfDate, NameTaken, ObjectMissing; NoQuorum when it can't be made durable.
         """
         ...
 
     async def refresh(self) -> None:
-        """Whatever any manager has confirmed is in the tables when this returns. Without a quorum
-        they stay as they are."""
+        """Wait until the tables have all that any manager has confirmed; without a quorum, give
+        up.
+        """
         ...
 
-    def watch(self) -> AbstractContextManager[AsyncIterator[Commit]]:
-        """Commits from now on. A replica that had to start afresh shows the difference as one."""
+    def watch(self) -> AbstractContextManager[AsyncIterator[StoreCommit]]:
+        """Yield all commits from now on. A replica that was reloaded shows the difference as
+        one.
+        """
         ...
 
     @property

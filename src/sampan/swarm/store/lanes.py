@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from sampan.lib.dataclass import dataclass, field
-from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdSilent, decoded, encoded
+from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdSilent, decode_base64, encode_base64
 from sampan.swarm.store.replica import PREFIX
 
 LANES = 16
@@ -29,7 +29,7 @@ PAUSE_S = 0.05
 
 @dataclass(slots=True)
 class Transaction:
-    """`compare` and `success` as the gateway has them."""
+    """Comparisons and operations, in the form of etcd's JSON gateway."""
 
     compare: list[Answer] = field(default_factory=list)
     success: list[Answer] = field(default_factory=list)
@@ -52,7 +52,7 @@ class _Lane:
 
 
 class Lanes:
-    """Of one writer; `writer` names it in etcd and is used by one process at a time."""
+    """The lanes of one writer; only one process at a time may use the name `writer`."""
 
     def __init__(self, client: EtcdClient, writer: str, prefix: str = PREFIX) -> None:
         self._client = client
@@ -61,7 +61,9 @@ class Lanes:
             self._free.put_nowait(_Lane(f"{prefix}lane/{writer}/{number}"))
 
     async def commit(self, transaction: Transaction, patience_s: float = PATIENCE_S) -> Done | Lost:
-        """Raises EtcdSilent when it may have happened or not, EtcdRefused when it hasn't."""
+        """Write a transaction exactly once. Raises EtcdSilent if it may or may not have happened,
+        EtcdRefused if it hasn't.
+        """
         deadline = asyncio.get_running_loop().time() + patience_s
         async with self._take() as lane:
             number = secrets.token_hex(12)
@@ -80,8 +82,9 @@ class Lanes:
                 await asyncio.sleep(PAUSE_S)
 
     async def commit_removals(self, transaction: Transaction) -> Done | Lost:
-        """Without a lane: etcd takes removals, and nothing else, when its quota is used up. Sent
-        twice they do no harm, so here they are sent once. Raises EtcdSilent, EtcdRefused."""
+        """Send removals once and without a lane: a full etcd takes nothing else. Raises EtcdSilent,
+        EtcdRefused.
+        """
         body = {"compare": transaction.compare, "success": transaction.success}
         answer = await self._client.call("/v3/kv/txn", body, timeout_s=PATIENCE_S)
         return Done(int(answer["header"]["revision"])) if answer.get("succeeded") else Lost()
@@ -100,17 +103,19 @@ class Lanes:
     async def _attempt(
         self, lane: _Lane, number: str, transaction: Transaction, limit_s: float
     ) -> Done | Lost | None:
-        """None: another transaction went through the lane; try again."""
+        """Send the transaction once; return None if another one used the lane and it must be
+        resent.
+        """
         if lane.revision is None:
-            read = await self._client.call("/v3/kv/range", _key(lane), timeout_s=limit_s)
-            lane.revision = _lane_state(read)[0]
+            read = await self._client.call("/v3/kv/range", _make_key(lane), timeout_s=limit_s)
+            lane.revision = _read_lane(read)[0]
         answer = await self._client.call(
-            "/v3/kv/txn", _request(lane, number, transaction), timeout_s=limit_s
+            "/v3/kv/txn", _make_request(lane, number, transaction), timeout_s=limit_s
         )
         if answer.get("succeeded"):
             lane.revision = int(answer["header"]["revision"])
             return Done(lane.revision)
-        revision, holder = _lane_state(answer["responses"][0]["response_range"])
+        revision, holder = _read_lane(answer["responses"][0]["response_range"])
         if holder == number:
             lane.revision = revision
             return Done(revision)
@@ -120,21 +125,21 @@ class Lanes:
         return Lost()
 
 
-def _key(lane: _Lane) -> Answer:
-    return {"key": encoded(lane.key)}
+def _make_key(lane: _Lane) -> Answer:
+    return {"key": encode_base64(lane.key)}
 
 
-def _lane_state(read: Answer) -> tuple[int, str]:
+def _read_lane(read: Answer) -> tuple[int, str]:
     for value in read.get("kvs", []):
-        return int(value["mod_revision"]), decoded(value["value"]).decode()
+        return int(value["mod_revision"]), decode_base64(value["value"]).decode()
     return 0, ""
 
 
-def _request(lane: _Lane, number: str, transaction: Transaction) -> Answer:
-    unchanged = {**_key(lane), "target": "MOD", "mod_revision": str(lane.revision)}
-    mark = {"request_put": {**_key(lane), "value": encoded(number)}}
+def _make_request(lane: _Lane, number: str, transaction: Transaction) -> Answer:
+    unchanged = {**_make_key(lane), "target": "MOD", "mod_revision": str(lane.revision)}
+    mark = {"request_put": {**_make_key(lane), "value": encode_base64(number)}}
     return {
         "compare": [unchanged, *transaction.compare],
         "success": [mark, *transaction.success],
-        "failure": [{"request_range": _key(lane)}],
+        "failure": [{"request_range": _make_key(lane)}],
     }

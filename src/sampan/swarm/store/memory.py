@@ -10,21 +10,21 @@ import msgspec
 
 from sampan.lib import gotime
 from sampan.swarm.model import Object
-from sampan.swarm.store.checks import check
+from sampan.swarm.store.checks import check_changes
 from sampan.swarm.store.interface import (
-    Action,
     Change,
-    Commit,
     Create,
-    Event,
     Remove,
+    StoreAction,
+    StoreCommit,
+    StoreEvent,
 )
 from sampan.swarm.store.tables import Tables
 from sampan.swarm.store.watch import Watchers
 
 
 class MemoryStore:
-    """See interface.Store."""
+    """Implements interface.Store in memory."""
 
     max_changes = 4096
 
@@ -38,36 +38,36 @@ class MemoryStore:
         return self._tables
 
     async def apply(self, *changes: Change) -> int:
-        check(self._tables, changes)
+        check_changes(self._tables, changes)
         if not changes:
             return self._tables.revision
         revision, now_ns = self._tables.revision + 1, self._clock()
         events = tuple(self._carry_out(change, revision, now_ns) for change in changes)
         self._tables.revision = revision
-        self._watchers.publish(Commit(revision, events))
+        self._watchers.publish(StoreCommit(revision, events))
         return revision
 
     async def refresh(self) -> None:
-        """There is no other manager."""
+        """Do nothing: there is no other manager."""
 
-    def watch(self) -> AbstractContextManager[AsyncIterator[Commit]]:
+    def watch(self) -> AbstractContextManager[AsyncIterator[StoreCommit]]:
         return self._watchers.watch()
 
     def close(self) -> None:
         self._watchers.close()
 
-    def _carry_out(self, change: Change, revision: int, now_ns: int) -> Event:
+    def _carry_out(self, change: Change, revision: int, now_ns: int) -> StoreEvent:
         item = change.item
         if isinstance(change, Remove):
             old = self._tables.drop(item.KIND, item.id)
-            return Event(Action.REMOVED, old or item, old)
-        stored = stamped(item, revision, now_ns, is_new=isinstance(change, Create))
+            return StoreEvent(StoreAction.REMOVED, old or item, old)
+        stored = stamp_object(item, revision, now_ns, is_new=isinstance(change, Create))
         old = self._tables.put(stored)
-        action = Action.CREATED if isinstance(change, Create) else Action.UPDATED
-        return Event(action, stored, old)
+        action = StoreAction.CREATED if isinstance(change, Create) else StoreAction.UPDATED
+        return StoreEvent(action, stored, old)
 
 
-def stamped(item: Object, revision: int, now_ns: int, *, is_new: bool) -> Object:
-    """The object as it is stored: with its version and times."""
+def stamp_object(item: Object, revision: int, now_ns: int, *, is_new: bool) -> Object:
+    """Return the object with the version and the times that it is stored with."""
     created_ns = now_ns if is_new else item.created_ns
     return msgspec.structs.replace(item, version=revision, created_ns=created_ns, updated_ns=now_ns)

@@ -17,11 +17,18 @@ from collections.abc import Iterable
 from itertools import groupby
 
 from sampan.lib.log import fields
-from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdRefused, EtcdSilent, decoded, encoded
-from sampan.swarm.etcd.client import range_end as end_of
+from sampan.swarm.etcd.client import (
+    Answer,
+    EtcdClient,
+    EtcdRefused,
+    EtcdSilent,
+    decode_base64,
+    encode_base64,
+)
+from sampan.swarm.etcd.client import find_range_end as end_of
 from sampan.swarm.model import KINDS, Object
-from sampan.swarm.store.interface import Action, Commit, Event
-from sampan.swarm.store.sealing import Sealer, Unreadable
+from sampan.swarm.store.encryption import ObjectCipher, Unreadable
+from sampan.swarm.store.interface import StoreAction, StoreCommit, StoreEvent
 from sampan.swarm.store.tables import Tables
 from sampan.swarm.store.watch import Watchers
 
@@ -33,17 +40,17 @@ PAUSE_S = 0.1
 _KINDS = {kind.KIND for kind in KINDS}
 
 
-def key_of(item: Object, prefix: str = PREFIX) -> str:
+def make_key(item: Object, prefix: str = PREFIX) -> str:
     return f"{prefix}{item.KIND}/{item.id}"
 
 
 class Replica:
-    """`run` keeps it; whoever owns it runs that in a task of its own."""
+    """A copy of etcd's objects, kept current while its owner runs `run`."""
 
     def __init__(
         self,
         client: EtcdClient,
-        sealer: Sealer,
+        sealer: ObjectCipher,
         watchers: Watchers,
         prefix: str = PREFIX,
         *,
@@ -59,7 +66,7 @@ class Replica:
         self._own_member = own_member
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Watch etcd, and reload or reconnect as needed, until cancelled."""
         while True:
             try:
                 if self._must_load:
@@ -69,8 +76,8 @@ class Replica:
                 log.debug(fields("store watch interrupted", reason=error.message))
             await asyncio.sleep(PAUSE_S)
 
-    async def reached(self, revision: int) -> None:
-        """Return when the tables have it."""
+    async def wait_for_revision(self, revision: int) -> None:
+        """Wait until the tables have this revision."""
         while self.tables.revision < revision:
             await self._grew.wait()
 
@@ -79,7 +86,7 @@ class Replica:
         found: dict[tuple[str, str], Object] = {}
         revision, start = 0, self._prefix
         while True:
-            answer = await self._page(start, revision)
+            answer = await self._read_page(start, revision)
             revision = revision or int(answer["header"]["revision"])
             values = answer.get("kvs", [])
             for value in values:
@@ -88,16 +95,16 @@ class Replica:
                     found[item.KIND, item.id] = item
             if not answer.get("more"):
                 break
-            start = decoded(values[-1]["key"]).decode() + "\0"
+            start = decode_base64(values[-1]["key"]).decode() + "\0"
         self._must_load = False
-        self._publish(revision, self._difference(found))
+        self._publish(revision, self._replace_all(found))
 
-    async def _page(self, start: str, revision: int) -> Answer:
+    async def _read_page(self, start: str, revision: int) -> Answer:
         return await self._client.call(
             "/v3/kv/range",
             {
-                "key": encoded(start),
-                "range_end": encoded(end_of(self._prefix)),
+                "key": encode_base64(start),
+                "range_end": encode_base64(end_of(self._prefix)),
                 "limit": str(PAGE),
                 "revision": str(revision),
                 "serializable": self._own_member,
@@ -105,25 +112,26 @@ class Replica:
             timeout_s=10,
         )
 
-    def _difference(self, found: dict[tuple[str, str], Object]) -> list[Event]:
+    def _replace_all(self, found: dict[tuple[str, str], Object]) -> list[StoreEvent]:
+        """Make the tables equal to `found`, and return the changes as events."""
         events = []
         for old in list(self.tables.everything()):
             if (old.KIND, old.id) not in found:
                 self.tables.drop(old.KIND, old.id)
-                events.append(Event(Action.REMOVED, old, old))
+                events.append(StoreEvent(StoreAction.REMOVED, old, old))
         for item in found.values():
             there = self.tables.find(type(item), item.id)
             if there is None or there.version != item.version:
                 self.tables.put(item)
-                action = Action.CREATED if there is None else Action.UPDATED
-                events.append(Event(action, item, there))
+                action = StoreAction.CREATED if there is None else StoreAction.UPDATED
+                events.append(StoreEvent(action, item, there))
         return events
 
     async def _follow(self) -> None:
         """Watch until the stream ends."""
         creation = {
-            "key": encoded(self._prefix),
-            "range_end": encoded(end_of(self._prefix)),
+            "key": encode_base64(self._prefix),
+            "range_end": encode_base64(end_of(self._prefix)),
             "start_revision": str(self.tables.revision + 1),
         }
         async with self._client.stream("/v3/watch", {"create_request": creation}) as answers:
@@ -137,45 +145,45 @@ class Replica:
                 self._take(answer.get("events", []))
 
     def _is_older(self, answer: Answer) -> bool:
-        """Etcd was put back to an earlier state."""
+        """Return whether etcd was put back to a state before the replica's."""
         return int(answer["header"].get("revision", 0)) < self.tables.revision
 
     def _take(self, events: Iterable[Answer]) -> None:
         for revision, group in groupby(events, key=lambda event: int(event["kv"]["mod_revision"])):
             if revision > self.tables.revision:
-                self._publish(revision, [seen for one in group for seen in self._seen(one)])
+                self._publish(revision, [seen for one in group for seen in self._apply_event(one)])
 
-    def _seen(self, event: Answer) -> list[Event]:
+    def _apply_event(self, event: Answer) -> list[StoreEvent]:
         value = event["kv"]
         if event.get("type") == "DELETE":
-            kind, identifier = self._parts(decoded(value["key"]).decode())
+            kind, identifier = self._split_key(decode_base64(value["key"]).decode())
             old = self.tables.drop(kind, identifier) if kind in _KINDS else None
-            return [] if old is None else [Event(Action.REMOVED, old, old)]
+            return [] if old is None else [StoreEvent(StoreAction.REMOVED, old, old)]
         item = self._read(value)
         if item is None:
             return []
         old = self.tables.put(item)
-        return [Event(Action.CREATED if old is None else Action.UPDATED, item, old)]
+        return [StoreEvent(StoreAction.CREATED if old is None else StoreAction.UPDATED, item, old)]
 
     def _read(self, value: Answer) -> Object | None:
-        key = decoded(value["key"]).decode()
-        kind, _ = self._parts(key)
+        key = decode_base64(value["key"]).decode()
+        kind, _ = self._split_key(key)
         if kind not in _KINDS:
             return None  # names and lanes
         try:
-            stored = decoded(value["value"])
+            stored = decode_base64(value["value"])
             return self._sealer.open(key, kind, stored, int(value["mod_revision"]))
         except Unreadable as error:
             log.error(fields("record unreadable", key=key, reason=error.message))
             return None
 
-    def _publish(self, revision: int, events: list[Event]) -> None:
+    def _publish(self, revision: int, events: list[StoreEvent]) -> None:
         self.tables.revision = revision
         if events:
-            self._watchers.publish(Commit(revision, tuple(events)))
+            self._watchers.publish(StoreCommit(revision, tuple(events)))
         grew, self._grew = self._grew, asyncio.Event()
         grew.set()
 
-    def _parts(self, key: str) -> tuple[str, str]:
+    def _split_key(self, key: str) -> tuple[str, str]:
         kind, _, identifier = key.removeprefix(self._prefix).partition("/")
         return kind, identifier

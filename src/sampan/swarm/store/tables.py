@@ -18,7 +18,7 @@ _NOTHING: Mapping[str, Task] = {}
 
 
 class Tables:
-    """Changed only by its store: `put` and `drop`."""
+    """The objects and their indexes. Only the store calls `put` and `drop`."""
 
     def __init__(self) -> None:
         self.revision = 0
@@ -29,7 +29,7 @@ class Tables:
         self._by_place: dict[Place, dict[str, Task]] = {}
 
     def find(self, kind: type[Item], identifier: str) -> Item | None:
-        """By full id."""
+        """Return the object with this full id."""
         return cast("Item | None", self._by_id[kind.KIND].get(identifier))
 
     def find_named(self, kind: type[Item], name: str) -> Item | None:
@@ -37,7 +37,7 @@ class Tables:
         return None if identifier is None else self.find(kind, identifier)
 
     def find_prefix(self, kind: type[Item], prefix: str) -> list[Item]:
-        """Those whose id begins so."""
+        """Return the objects whose id begins with `prefix`."""
         return [item for item in self.all(kind) if item.id.startswith(prefix)]
 
     def all(self, kind: type[Item]) -> list[Item]:
@@ -64,7 +64,7 @@ class Tables:
             yield from self._by_id[kind.KIND].values()
 
     def put(self, item: Object) -> Object | None:
-        """What it replaces."""
+        """Add or replace an object, and return the one that it replaces."""
         old = self.drop(item.KIND, item.id)
         self._by_id[item.KIND][item.id] = item
         if item.unique_name is not None:
@@ -73,11 +73,11 @@ class Tables:
             self._by_service.setdefault(item.service_id, {})[item.id] = item
             if item.node_id:
                 self._by_node.setdefault(item.node_id, {})[item.id] = item
-            self._by_place.setdefault(place_of(item), {})[item.id] = item
+            self._by_place.setdefault(get_place(item), {})[item.id] = item
         return old
 
     def drop(self, kind: str, identifier: str) -> Object | None:
-        """What was there."""
+        """Remove an object, and return it if it was there."""
         old = self._by_id[kind].pop(identifier, None)
         if old is None:
             return None
@@ -87,12 +87,12 @@ class Tables:
         if isinstance(old, Task):
             _discard(self._by_service, old.service_id, identifier)
             _discard(self._by_node, old.node_id, identifier)
-            _discard(self._by_place, place_of(old), identifier)
+            _discard(self._by_place, get_place(old), identifier)
         return old
 
 
-def place_of(task: Task) -> Place:
-    """Where in its service a task runs; its successors take the same place."""
+def get_place(task: Task) -> Place:
+    """Return the task's service and slot, or node; its successors take the same place."""
     return task.service_id, task.slot, "" if task.slot else task.node_id
 
 

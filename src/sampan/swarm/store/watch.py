@@ -4,17 +4,17 @@ import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 
-from sampan.swarm.store.interface import Commit
+from sampan.swarm.store.interface import StoreCommit
 
 
 class _Watcher:
     def __init__(self) -> None:
-        self.queue: asyncio.Queue[Commit | None] = asyncio.Queue()
+        self.queue: asyncio.Queue[StoreCommit | None] = asyncio.Queue()
 
-    def __aiter__(self) -> AsyncIterator[Commit]:
+    def __aiter__(self) -> AsyncIterator[StoreCommit]:
         return self
 
-    async def __anext__(self) -> Commit:
+    async def __anext__(self) -> StoreCommit:
         commit = await self.queue.get()
         if commit is None:
             raise StopAsyncIteration
@@ -22,12 +22,12 @@ class _Watcher:
 
 
 class Watchers:
-    """Of one store."""
+    """The watchers of one store."""
 
     def __init__(self) -> None:
         self._watchers: set[_Watcher] = set()
 
-    def publish(self, commit: Commit) -> None:
+    def publish(self, commit: StoreCommit) -> None:
         for watcher in self._watchers:
             watcher.queue.put_nowait(commit)
 
@@ -37,7 +37,7 @@ class Watchers:
             watcher.queue.put_nowait(None)
 
     @contextmanager
-    def watch(self) -> Iterator[AsyncIterator[Commit]]:
+    def watch(self) -> Iterator[AsyncIterator[StoreCommit]]:
         watcher = _Watcher()
         self._watchers.add(watcher)
         try:

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from sampan.errors import NotFound, Unavailable
 from sampan.swarm.agent.agent import Agent
-from sampan.swarm.agent.executor import NotYet, Observed, TaskExited, Used
-from sampan.swarm.agent.local import TaskRecords
+from sampan.swarm.agent.executor import NotYet, ObservedTask, TaskExited, TaskUsage
 from sampan.swarm.agent.peer_link import LocalLink
 from sampan.swarm.agent.reports import Reports
+from sampan.swarm.agent.task_records import TaskRecords
 from sampan.swarm.agent.worker import Worker
-from sampan.swarm.dispatcher.dispatcher import Dispatcher
+from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
 from sampan.swarm.dispatcher.logs import LogBroker
 from sampan.swarm.messages import LogLine
 from sampan.swarm.model import Cluster, ContainerStatus, Node, NodeDescription, Task, TaskStatus
@@ -142,8 +142,8 @@ class FakeController:
         if container.exit_code:
             raise TaskExited(container.exit_code)
 
-    async def used(self) -> Used:
-        return Used(self.machine.cpu_ns.get(self.task.id, 0))
+    async def measure_usage(self) -> TaskUsage:
+        return TaskUsage(self.machine.cpu_ns.get(self.task.id, 0))
 
     async def renew(self) -> None:
         return
@@ -157,11 +157,11 @@ class FakeController:
     async def remove(self) -> None:
         self.machine.forget(self.task.id)
 
-    async def observe(self) -> Observed:
+    async def observe(self) -> ObservedTask:
         container = self.machine.containers.get(self.task.id)
         if container is None:
-            return Observed()
-        return Observed(ContainerStatus(container_id=f"c-{self.task.id}"))
+            return ObservedTask()
+        return ObservedTask(ContainerStatus(container_id=f"c-{self.task.id}"))
 
 
 class CutLink:
@@ -227,7 +227,7 @@ class Manager:
         self.store = store
         self.others = []
         self.is_store_silent = False
-        self.dispatcher = Dispatcher(
+        self.dispatcher = NodeDispatcher(
             store, VirtualClock(), lambda: self.others, lambda: self.is_store_silent
         )
         self.broker = LogBroker(self.dispatcher.find_session)

@@ -4,7 +4,7 @@ from contextlib import aclosing
 import pytest
 
 from sampan.errors import Unavailable
-from sampan.swarm.agent.agent import add_message, take_in
+from sampan.swarm.agent.agent import add_message, coalesce_messages
 from sampan.swarm.messages import Assigned, Goodbye
 from sampan.swarm.networkstate import NodeNetworks
 
@@ -34,7 +34,7 @@ def test_messages_are_taken_in_while_others_are_carried_out():
             arrived.set()
 
         found = []
-        async with aclosing(take_in(messages())) as news:
+        async with aclosing(coalesce_messages(messages())) as news:
             async for message in news:
                 found.append(message)
                 begun.set()
@@ -52,7 +52,7 @@ def test_a_lost_session_is_told_after_what_came_before():
 
         found = []
         with pytest.raises(Unavailable):
-            async for message in take_in(messages()):
+            async for message in coalesce_messages(messages()):
                 found.append(message)
         return found
 

@@ -2,9 +2,14 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.swarm.agent.container_spec import PlacedFile, create_request, device, grace_s
-from sampan.swarm.agent.templates import BadTemplate, Expander
-from sampan.swarm.model import Attachment, Endpoint, Node, NodeDescription, Task
+from sampan.swarm.agent.container_spec import (
+    PlacedFile,
+    get_grace_s,
+    make_create_request,
+    parse_device,
+)
+from sampan.swarm.agent.templates import Expander, TemplateNotExpanded
+from sampan.swarm.model import Node, NodeDescription, ServiceEndpoint, Task, TaskAttachment
 from sampan.wire.containers import DeviceMapping, Mount, PortBinding, Ulimit
 from sampan.wire.services import (
     DNSSettings,
@@ -40,13 +45,13 @@ def made(spec: TaskSpec | None = None, **container: object) -> Task:
 
 
 def host(task: Task, **more: object):
-    return create_request(task, NODE, **more).HostConfig
+    return make_create_request(task, NODE, **more).HostConfig
 
 
 def test_a_container_says_where_it_belongs():
     task = made(Labels={"x": "y"})
     assert task.name == "web.2.task1"
-    assert create_request(task, NODE).Labels == {
+    assert make_create_request(task, NODE).Labels == {
         "x": "y",
         "com.docker.swarm.node.id": "n1",
         "com.docker.swarm.service.id": "svc1",
@@ -62,13 +67,13 @@ def test_a_job_s_slots_are_shown_from_0_as_docker_clients_wait_for_them():
         replace(made(Hostname="{{.Task.Slot}}"), slot=slot, job_iteration=0) for slot in (1, 2)
     )
     assert (first.name, second.name) == ("web.n1.task1", "web.1.task1")
-    assert [create_request(each, NODE).Hostname for each in (first, second)] == ["n1", "1"]
+    assert [make_create_request(each, NODE).Hostname for each in (first, second)] == ["n1", "1"]
 
 
 def test_command_replaces_the_entrypoint_and_args_the_command():
-    both = create_request(made(Command=["/a"], Args=["b"]), NODE)
+    both = make_create_request(made(Command=["/a"], Args=["b"]), NODE)
     assert (both.Entrypoint, both.Cmd) == (["/a"], ["b"])
-    args = create_request(made(Args=["b"]), NODE)
+    args = make_create_request(made(Args=["b"]), NODE)
     assert (args.Entrypoint, args.Cmd) == (None, ["b"])
 
 
@@ -78,7 +83,7 @@ def test_templates_know_service_node_and_task():
         Env=['N={{.Service.Name}} {{index .Service.Labels "team"}}', "P={{.Node.Platform.OS}}"],
         Mounts=[Mount(Type="volume", Source="v-{{.Task.Slot}}", Target="/{{.Service.ID}}")],
     )
-    request = create_request(task, NODE)
+    request = make_create_request(task, NODE)
     assert request.Hostname == "host1-2"
     assert request.Env == ["N=web a", "P=linux"]
     mount = request.HostConfig.Mounts[0]
@@ -87,17 +92,17 @@ def test_templates_know_service_node_and_task():
 
 def test_the_slot_of_a_global_task_is_its_node():
     task = replace(made(Hostname="{{.Task.Slot}}"), slot=0)
-    assert create_request(task, NODE).Hostname == "n1"
+    assert make_create_request(task, NODE).Hostname == "n1"
 
 
 def test_a_template_of_something_unknown_is_refused():
-    with pytest.raises(BadTemplate, match="expanding env failed"):
-        create_request(made(Env=["A={{.Service.Nothing}}"]), NODE)
+    with pytest.raises(TemplateNotExpanded, match="expanding env failed"):
+        make_create_request(made(Env=["A={{.Service.Nothing}}"]), NODE)
 
 
 def test_payload_templates_see_environment_and_other_payloads():
     expander = Expander(made(), NODE)
-    text = expander.payload(
+    text = expander.expand_payload(
         '{{env "A"}} {{secret "s"}} {{config "c"}} {{.Task.Name}}',
         "secret",
         env={"A": "1"},
@@ -105,8 +110,8 @@ def test_payload_templates_see_environment_and_other_payloads():
         config={"c": "conf"}.get,
     )
     assert text == "1 geheim conf web.2.task1"
-    with pytest.raises(BadTemplate, match="secret target x not found"):
-        expander.payload('{{secret "x"}}', "secret", env={}, secret={}.get, config={}.get)
+    with pytest.raises(TemplateNotExpanded, match="secret target x not found"):
+        expander.expand_payload('{{secret "x"}}', "secret", env={}, secret={}.get, config={}.get)
 
 
 def test_limits_are_the_container_s_and_reservations_the_scheduler_s():
@@ -168,25 +173,25 @@ def test_what_plain_containers_have_services_have():
 )
 def test_devices(text, expected):
     path, inside, permissions = expected
-    assert device(text) == DeviceMapping(
+    assert parse_device(text) == DeviceMapping(
         PathOnHost=path, PathInContainer=inside, CgroupPermissions=permissions
     )
 
 
 def test_a_device_that_is_none_is_refused():
     with pytest.raises(InvalidArgument):
-        device("sda")
+        parse_device("sda")
 
 
 def test_networks_have_the_addresses_that_were_given():
     task = replace(
         made(),
         networks=(
-            Attachment(network_id="net1", addresses=("10.0.1.5/24",), aliases=("web",)),
-            Attachment(network_id="ing", addresses=("10.0.0.7/24",)),
+            TaskAttachment(network_id="net1", addresses=("10.0.1.5/24",), aliases=("web",)),
+            TaskAttachment(network_id="ing", addresses=("10.0.0.7/24",)),
         ),
     )
-    request = create_request(task, NODE)
+    request = make_create_request(task, NODE)
     assert request.HostConfig.NetworkMode == "net1"
     endpoints = request.NetworkingConfig.EndpointsConfig
     assert endpoints["net1"].IPAMConfig.IPv4Address == "10.0.1.5"
@@ -197,10 +202,13 @@ def test_networks_have_the_addresses_that_were_given():
 
 
 def test_one_of_the_nodes_own_networks_beside_another_is_an_endpoint_too():
-    alone = replace(made(), networks=(Attachment(network_id="bridge"),))
-    assert create_request(alone, NODE).NetworkingConfig.EndpointsConfig is None
-    both = replace(alone, networks=(*alone.networks, Attachment(network_id="net1")))
-    assert create_request(both, NODE).NetworkingConfig.EndpointsConfig.keys() == {"bridge", "net1"}
+    alone = replace(made(), networks=(TaskAttachment(network_id="bridge"),))
+    assert make_create_request(alone, NODE).NetworkingConfig.EndpointsConfig is None
+    both = replace(alone, networks=(*alone.networks, TaskAttachment(network_id="net1")))
+    assert make_create_request(both, NODE).NetworkingConfig.EndpointsConfig.keys() == {
+        "bridge",
+        "net1",
+    }
 
 
 def test_only_host_mode_ports_are_the_containers_own():
@@ -209,7 +217,7 @@ def test_only_host_mode_ports_are_the_containers_own():
         PortConfig(Protocol="udp", TargetPort=53, PublishMode="host"),
         PortConfig(Protocol="tcp", TargetPort=443, PublishedPort=8443, PublishMode="ingress"),
     )
-    request = create_request(replace(made(), endpoint=Endpoint(ports=ports)), NODE)
+    request = make_create_request(replace(made(), endpoint=ServiceEndpoint(ports=ports)), NODE)
     assert request.ExposedPorts == {"80/tcp": {}, "53/udp": {}}
     assert request.HostConfig.PortBindings == {
         "80/tcp": [PortBinding(HostPort="8080")],
@@ -232,14 +240,14 @@ def test_payload_files_are_bound_read_only():
 
 
 def test_grace_period():
-    assert grace_s(made()) == 10
-    assert grace_s(made(StopGracePeriod=3_000_000_000)) == 3
-    assert grace_s(made(StopGracePeriod=0)) == 0
+    assert get_grace_s(made()) == 10
+    assert get_grace_s(made(StopGracePeriod=3_000_000_000)) == 3
+    assert get_grace_s(made(StopGracePeriod=0)) == 0
 
 
 def test_other_runtimes_are_refused():
     with pytest.raises(Unsupported):
-        create_request(replace(made(), spec=TaskSpec(PluginSpec={"Name": "x"})), NODE)
+        make_create_request(replace(made(), spec=TaskSpec(PluginSpec={"Name": "x"})), NODE)
 
 
 @pytest.mark.parametrize(("swap", "expected"), [(None, 0), (1 << 20, 9 << 20), (-1, -1)])

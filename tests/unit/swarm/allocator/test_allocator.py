@@ -1,9 +1,9 @@
 from sampan.swarm.allocator.addresses import warn_of_crowded
 from sampan.swarm.allocator.allocator import Allocator
-from sampan.swarm.allocator.subnets import ingress_network
-from sampan.swarm.model import Network, Node, Task, new_id
+from sampan.swarm.allocator.subnets import make_ingress_network
+from sampan.swarm.model import Network, Node, Task, generate_id
 from sampan.swarm.states import TaskState
-from sampan.swarm.store.interface import Action, Create, Event, Remove
+from sampan.swarm.store.interface import Create, Remove, StoreAction, StoreEvent
 from sampan.wire.networks import IPAMConfig, IPAMView
 from sampan.wire.services import (
     EndpointChoice,
@@ -17,7 +17,7 @@ from simulation.swarm import Swarm, ingress_port, replace, spec
 
 async def _network(swarm: Swarm, name: str, subnet: str = "") -> Network:
     ipam = IPAMView(Config=[IPAMConfig(Subnet=subnet)]) if subnet else None
-    network = Network(id=new_id(), name=name, ipam=ipam)
+    network = Network(id=generate_id(), name=name, ipam=ipam)
     await swarm.store.apply(Create(network))
     await swarm.pass_s(0.1)
     return swarm.tables.find(Network, network.id)
@@ -40,8 +40,8 @@ def _addresses(swarm: Swarm) -> list[tuple[str, str]]:
 
 
 async def test_networks_take_turns_in_the_pool_and_never_a_vxlan_id(swarm):
-    one = Network(id=new_id(), name="one")
-    two = Network(id=new_id(), name="two")
+    one = Network(id=generate_id(), name="one")
+    two = Network(id=generate_id(), name="two")
     await swarm.store.apply(Create(one), Create(two))
     await swarm.pass_s(0.1)
     found = {each.name: each for each in swarm.tables.all(Network)}
@@ -61,8 +61,8 @@ async def test_networks_take_turns_in_the_pool_and_never_a_vxlan_id(swarm):
 async def test_with_ipv6_a_network_has_both_and_so_have_services_and_tasks(swarm):
     await swarm.add_nodes(2)
     asked = IPAMView(Config=[IPAMConfig(Subnet="fd00:9::/64")])
-    chosen = Network(id=new_id(), name="chosen", ipam=asked, ipv6=True)
-    given = Network(id=new_id(), name="given", ipv6=True)
+    chosen = Network(id=generate_id(), name="chosen", ipam=asked, ipv6=True)
+    given = Network(id=generate_id(), name="given", ipv6=True)
     await swarm.store.apply(Create(chosen), Create(given))
     await swarm.pass_s(0.1)
     chosen, given = (swarm.tables.find(Network, each.id) for each in (chosen, given))
@@ -145,13 +145,15 @@ async def test_a_full_network_says_so_and_serves_who_waits_when_there_is_room(sw
 async def test_an_address_that_is_being_written_is_not_given_again():
     swarm = Swarm()
     parts = {"name": "net", "subnets": ("10.9.0.0/30",), "gateways": ("10.9.0.1",)}
-    tasks = [Task(id=new_id(), spec=TaskSpec(**_on("net")), node_id="n") for _ in range(2)]
-    await swarm.store.apply(Create(Network(id=new_id(), vni=4096, **parts)), *map(Create, tasks))
+    tasks = [Task(id=generate_id(), spec=TaskSpec(**_on("net")), node_id="n") for _ in range(2)]
+    await swarm.store.apply(
+        Create(Network(id=generate_id(), vni=4096, **parts)), *map(Create, tasks)
+    )
     allocator = Allocator(swarm.store, swarm.clock)
     allocator.seed()
     [[first]] = allocator.plan((Task.KIND, tasks[0].id))
     stored = swarm.tables.find(Task, tasks[0].id)
-    allocator.keys(Event(Action.CREATED, stored, None))  # seen only now
+    allocator.keys(StoreEvent(StoreAction.CREATED, stored, None))  # seen only now
     [[second]] = allocator.plan((Task.KIND, tasks[1].id))
     assert first.item.networks[0].addresses == ("10.9.0.2/30",)  # the only one
     assert second.item.networks == ()
@@ -227,7 +229,7 @@ async def test_a_plain_containers_place_is_allocated_confirmed_and_cleared_away(
     await _network(swarm, "net")
     asked = [NetworkAttachmentConfig(Target="net", Aliases=["box"])]
     swarm.agents.behave = lambda task: Behaviour(runs_for_s=5, ends=TaskState.COMPLETE)
-    task = Task(id=new_id(), spec=TaskSpec(Networks=asked), node_id=node_id)
+    task = Task(id=generate_id(), spec=TaskSpec(Networks=asked), node_id=node_id)
     await swarm.store.apply(Create(task))
     await swarm.pass_s(2)
     task = swarm.tables.find(Task, task.id)
@@ -247,7 +249,7 @@ async def test_ingress_may_be_made_anew_under_another_name(swarm):
     service_id = await swarm.create(spec(ports=[ingress_port(80, 80)]))
     await swarm.pass_s(2)
     assert not swarm.running_tasks(service_id)
-    await swarm.store.apply(Create(replace(ingress_network(), name="mesh")))
+    await swarm.store.apply(Create(replace(make_ingress_network(), name="mesh")))
     await swarm.until_running(service_id, 1)
     assert len(swarm.tables.find(Node, node_id).attachments) == 1
 

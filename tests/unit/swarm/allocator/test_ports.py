@@ -1,11 +1,11 @@
 from sampan.swarm.allocator.ports import FIRST_DYNAMIC, LAST_DYNAMIC, Ports
-from sampan.swarm.model import Endpoint, Service
+from sampan.swarm.model import Service, ServiceEndpoint
 from sampan.wire.services import PortConfig
 from simulation.swarm import ingress_port, spec
 
 
 def _service(name: str, *ports: PortConfig, given: tuple[PortConfig, ...] = ()) -> Service:
-    return Service(id=name, spec=spec(name, ports=ports), endpoint=Endpoint(ports=given))
+    return Service(id=name, spec=spec(name, ports=ports), endpoint=ServiceEndpoint(ports=given))
 
 
 def test_a_port_is_one_services_until_it_gives_it_back():

@@ -1,7 +1,7 @@
 import pytest
 
-from sampan.swarm.allocator.addresses import Addresses, AddressesExhausted
-from sampan.swarm.allocator.subnets import PoolsExhausted, SubnetOverlaps, allocated
+from sampan.swarm.allocator.addresses import AddressesExhausted, AddressPools
+from sampan.swarm.allocator.subnets import PoolsExhausted, SubnetOverlaps, allocate_network
 from sampan.swarm.model import Cluster, Manager, Network, Node, NodeStatus
 from sampan.wire.networks import IPAMConfig, IPAMView
 from sampan.wire.swarm import NodeSpec, SwarmSpec
@@ -22,7 +22,7 @@ def test_pools_and_sizes_of_the_cluster_are_used_in_order():
     )
     others: list[Network] = []
     for number in range(6):
-        made = allocated(Network(id=str(number), name=str(number)), others, cluster)
+        made = allocate_network(Network(id=str(number), name=str(number)), others, cluster)
         others.append(made)
     assert [each.subnets[0] for each in others] == [
         "172.20.0.0/26",
@@ -30,32 +30,32 @@ def test_pools_and_sizes_of_the_cluster_are_used_in_order():
         *(f"172.30.0.{start}/26" for start in (0, 64, 128, 192)),
     ]
     with pytest.raises(PoolsExhausted):
-        allocated(Network(id="7", name="7"), others, cluster)
+        allocate_network(Network(id="7", name="7"), others, cluster)
 
 
 def test_new_networks_have_room_for_4000_and_none_holds_a_nodes_own_address():
     new = Network(id="n", name="n")
     dockers = Cluster(id="c", spec=SwarmSpec(), subnet_size=24)  # what its client always asks for
-    assert allocated(new, [], dockers).subnets == ("10.0.0.0/20",)
+    assert allocate_network(new, [], dockers).subnets == ("10.0.0.0/20",)
     chosen = Cluster(id="c", spec=SwarmSpec(), address_pools=("10.7.0.0/16",), subnet_size=24)
-    assert allocated(new, [], chosen).subnets == ("10.7.0.0/24",)
+    assert allocate_network(new, [], chosen).subnets == ("10.7.0.0/24",)
     nodes = [
         Node(id="a", spec=NodeSpec(), manager=Manager(addr="10.0.3.9:2377")),
         Node(id="b", spec=NodeSpec(), status=NodeStatus(addr="10.0.17.2")),
     ]
-    assert allocated(new, [], dockers, nodes).subnets == ("10.0.32.0/20",)
+    assert allocate_network(new, [], dockers, nodes).subnets == ("10.0.32.0/20",)
 
 
 def test_a_subnet_that_was_asked_for_is_taken_or_refused():
-    made = allocated(_asking("10.5.0.0/16", "10.5.0.9"), [_has("10.0.0.0/24")], None)
+    made = allocate_network(_asking("10.5.0.0/16", "10.5.0.9"), [_has("10.0.0.0/24")], None)
     assert (made.subnets, made.gateways) == (("10.5.0.0/16",), ("10.5.0.9",))
     with pytest.raises(SubnetOverlaps):
-        allocated(_asking("10.0.0.128/25"), [_has("10.0.0.0/24")], None)
+        allocate_network(_asking("10.0.0.128/25"), [_has("10.0.0.0/24")], None)
 
 
 def test_addresses_go_round_before_one_is_given_again():
     network = Network(id="n", name="n", subnets=("10.0.0.0/29",), gateways=("10.0.0.1",), vni=4096)
-    addresses = Addresses()
+    addresses = AddressPools()
     addresses.put_network(network)
     assert [addresses.give(f"o{n}", network) for n in range(3)] == [
         "10.0.0.2/29",

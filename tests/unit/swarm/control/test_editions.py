@@ -5,7 +5,7 @@ import base64
 import pytest
 
 from sampan.errors import InvalidArgument, SampanError
-from sampan.swarm.control.editions import ON_UPDATE, Asked, Reaction, with_content
+from sampan.swarm.control.editions import ON_UPDATE, Asked, ContentReaction, replace_content
 from sampan.swarm.model import Secret, Service
 from sampan.wire.services import (
     FileTarget,
@@ -93,5 +93,5 @@ def test_services_that_use_it_are_rolled_over(manager, secrets):
 def test_a_record_stays_small_enough_for_the_store():
     secret = Secret(id="s", spec=SecretSpec(Name="s", Data="a"))
     for number in range(9):
-        secret = with_content(secret, str(number) * 400_000, number, Reaction())
+        secret = replace_content(secret, str(number) * 400_000, number, ContentReaction())
     assert [each.number for each in secret.earlier] == [9, 8]

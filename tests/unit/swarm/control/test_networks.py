@@ -3,12 +3,12 @@
 import pytest
 
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound, Unsupported
-from sampan.swarm.control.networks import VNI_OPTION, view
+from sampan.swarm.control.networks import VNI_OPTION, view_network
 from sampan.swarm.model import (
-    Attachment,
-    Endpoint,
     Service,
+    ServiceEndpoint,
     Task,
+    TaskAttachment,
     TaskStatus,
     VirtualIP,
 )
@@ -36,7 +36,7 @@ def create_network(manager, name="ov", **more):
 
 def test_a_swarm_network_is_shown_as_dockerd_shows_it(manager):
     create_network(manager, Driver="overlay", Attachable=True, Labels={"q": "r"})
-    view_ = shown(view(manager.control.networks.find("ov")))
+    view_ = shown(view_network(manager.control.networks.find("ov")))
     assert view_["Scope"] == "swarm"
     assert view_["IPAM"] == {"Driver": "default", "Options": None, "Config": []}
     assert view_["Attachable"] is True
@@ -49,12 +49,12 @@ def test_a_network_s_nodes_and_services_as_docker_shows_them(manager):
     manager.network("app")
     places = {"meshid": "10.0.0", "appid": "10.0.1"}
     for number in (1, 2):
-        at = Attachment(network_id="meshid", addresses=(f"10.0.0.{number}/24",))
+        at = TaskAttachment(network_id="meshid", addresses=(f"10.0.0.{number}/24",))
         address = f"192.0.2.{number}"
         manager.node(f"node{number}", data_path_addr=address, attachments=(at,))
     for name, mode in (("web", "vip"), ("turns", "dnsrr")):
         vips = tuple(VirtualIP(network_id=one, addr=f"{net}.9/24") for one, net in places.items())
-        endpoint = Endpoint(mode=mode, ports=(port,), virtual_ips=vips)
+        endpoint = ServiceEndpoint(mode=mode, ports=(port,), virtual_ips=vips)
         manager.put(Service(id=name, spec=spec(name), endpoint=endpoint))
     states = {"web": TaskState.RUNNING, "turns": TaskState.RUNNING, "over": TaskState.FAILED}
     for number, (name, state) in enumerate(states.items(), start=5):
@@ -68,7 +68,7 @@ def test_a_network_s_nodes_and_services_as_docker_shows_them(manager):
                 node_id="node1",
                 status=TaskStatus(state=state),
                 networks=tuple(
-                    Attachment(network_id=one, addresses=(f"{net}.{number}/24",))
+                    TaskAttachment(network_id=one, addresses=(f"{net}.{number}/24",))
                     for one, net in places.items()
                 ),
             )
@@ -77,7 +77,9 @@ def test_a_network_s_nodes_and_services_as_docker_shows_them(manager):
 
     def detailed(name, *, verbose=True, containers=None):
         network = networks.find(name)
-        return shown(networks.detailed(view(network, containers), network, verbose=verbose))
+        return shown(
+            networks.add_details(view_network(network, containers), network, verbose=verbose)
+        )
 
     assert detailed("app")["Peers"] == [{"Name": "node1", "IP": "192.0.2.1"}]
     assert detailed("mesh")["Peers"][1] == {"Name": "node2", "IP": "192.0.2.2"}

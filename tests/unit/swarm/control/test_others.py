@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from sampan.errors import SampanError
-from sampan.swarm.control.happenings import happening
+from sampan.swarm.control.events import make_client_event
 from sampan.swarm.control.logs import LogRequest
 from sampan.swarm.messages import LogLine, LogOptions
 from sampan.swarm.model import (
@@ -17,7 +17,7 @@ from sampan.swarm.model import (
     Task,
 )
 from sampan.swarm.states import NodeState
-from sampan.swarm.store.interface import Action, Event, Update
+from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
 from sampan.wire.services import (
     ReplicatedMode,
     ServiceContainer,
@@ -86,26 +86,29 @@ def test_what_cant_be_read_is_told_at_the_end(manager):
 def test_updates_of_services_say_what_changed():
     old = Service(id="s", spec=spec(Mode=ServiceMode(Replicated=ReplicatedMode(Replicas=1))))
     new = Service(id="s", spec=spec(Mode=ServiceMode(Replicated=ReplicatedMode(Replicas=3))))
-    found = happening(Event(Action.UPDATED, new, old))
+    found = make_client_event(StoreEvent(StoreAction.UPDATED, new, old))
     assert (found.type, found.action) == ("service", "update")
     assert found.attributes == {"name": "web", "replicas.old": "1", "replicas.new": "3"}
 
 
 def test_beats_of_nodes_and_tasks_are_no_events():
     node = Node(id="n", spec=NodeSpec(), description=NodeDescription(hostname="vm"))
-    assert happening(Event(Action.UPDATED, node, node)) is None
+    assert make_client_event(StoreEvent(StoreAction.UPDATED, node, node)) is None
     ready = Node(
         id="n",
         spec=NodeSpec(),
         description=node.description,
         status=NodeStatus(state=NodeState.READY),
     )
-    assert happening(Event(Action.UPDATED, ready, node)).attributes == {
+    assert make_client_event(StoreEvent(StoreAction.UPDATED, ready, node)).attributes == {
         "name": "vm",
         "state.old": "unknown",
         "state.new": "ready",
     }
-    assert happening(Event(Action.CREATED, Task(id="t", spec=TaskSpec()), None)) is None
+    assert (
+        make_client_event(StoreEvent(StoreAction.CREATED, Task(id="t", spec=TaskSpec()), None))
+        is None
+    )
 
 
 def test_a_nodes_state_makes_no_client_stale(manager):

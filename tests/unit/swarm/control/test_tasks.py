@@ -4,11 +4,11 @@ import pytest
 
 from sampan.errors import NotFound, SampanError
 from sampan.swarm.model import (
-    Attachment,
     ContainerStatus,
     Network,
     Service,
     Task,
+    TaskAttachment,
     TaskStatus,
 )
 from sampan.swarm.states import TaskState
@@ -41,7 +41,7 @@ def test_a_task_is_shown_as_dockerd_shows_it(manager):
             message="started",
             container=ContainerStatus(container_id="c", pid=7),
         ),
-        networks=(Attachment(network_id="net", addresses=("10.0.3.4/24",)),),
+        networks=(TaskAttachment(network_id="net", addresses=("10.0.3.4/24",)),),
     )
     created = {"CreatedAt": "1970-01-01T00:00:02Z", "UpdatedAt": "1970-01-01T00:00:02Z"}
     assert shown(manager.control.tasks.inspect("t1")) == {

@@ -9,8 +9,8 @@ from sampan.errors import NotFound, Unavailable
 from sampan.swarm.dispatcher.assignments import Assignments
 from sampan.swarm.dispatcher.liveness import Liveness
 from sampan.swarm.dispatcher.logs import IncompleteLogs, TaskLogs
-from sampan.swarm.dispatcher.reporting import ReportWriter
-from sampan.swarm.dispatcher.sessions import Session
+from sampan.swarm.dispatcher.report_writer import ReportWriter
+from sampan.swarm.dispatcher.sessions import NodeSession
 from sampan.swarm.messages import (
     DOWN,
     Assigned,
@@ -18,9 +18,9 @@ from sampan.swarm.messages import (
     Hello,
     LogLine,
     LogOptions,
-    Managers,
+    ManagerAddresses,
     Myself,
-    Report,
+    TaskReport,
 )
 from sampan.swarm.model import Node, NodeDescription, NodeStatus, Task, TaskStatus
 from sampan.swarm.networkmap import NetworkStates
@@ -43,8 +43,8 @@ def new_store() -> MemoryStore:
     return MemoryStore(VirtualClock().now_ns)
 
 
-def report(task_id: str, state: TaskState, at_ns: int = 1, message: str = "") -> Report:
-    return Report(
+def report(task_id: str, state: TaskState, at_ns: int = 1, message: str = "") -> TaskReport:
+    return TaskReport(
         task_id=task_id, status=TaskStatus(state=state, timestamp_ns=at_ns, message=message)
     )
 
@@ -54,13 +54,13 @@ def report(task_id: str, state: TaskState, at_ns: int = 1, message: str = "") ->
 
 async def test_a_barrier_is_never_ahead_of_the_news_that_it_was_asked_for():
     class Told:
-        def complete(self):
+        def take_all(self):
             return Assigned(revision=1, complete=True)
 
-        def changes(self):
+        def take_changes(self):
             return Assigned(revision=2)
 
-    session = Session(
+    session = NodeSession(
         identifier="s",
         node_id="node1",
         since_ns=0,
@@ -69,7 +69,9 @@ async def test_a_barrier_is_never_ahead_of_the_news_that_it_was_asked_for():
         clock=VirtualClock(),
         barriers=True,
     )
-    async with aclosing(session.stream(Myself(node=node()), Managers(addresses=()))) as stream:
+    async with aclosing(
+        session.stream(Myself(node=node()), ManagerAddresses(addresses=()))
+    ) as stream:
         for _ in range(4):
             await anext(stream)
         session.outdated()
@@ -91,20 +93,20 @@ async def test_a_node_hears_of_its_own_tasks_and_only_of_changes():
     pending = replace(task("t3"), status=TaskStatus(state=TaskState.PENDING))
     await begin(store, task("t1"), replace(task("t2"), node_id="node2"), pending)
     told = Assignments("node1", store.tables, NetworkStates(store.tables))
-    first = told.complete()
+    first = told.take_all()
     assert first.complete
     assert [each.id for each in first.tasks] == ["t1"]
-    assert told.changes() is None
+    assert told.take_changes() is None
     await wish(store, "t1", TaskState.SHUTDOWN)
-    changes = told.changes()
+    changes = told.take_changes()
     assert changes is not None
     assert [each.desired_state for each in changes.tasks] == [TaskState.SHUTDOWN]
     own = store.tables.find(Task, "t1")
     assert own is not None
     await store.apply(Update(replace(own, status=TaskStatus(state=TaskState.RUNNING))))
-    assert told.changes() is None
+    assert told.take_changes() is None
     await store.apply(Remove(store.tables.find(Task, "t1")))
-    changes = told.changes()
+    changes = told.take_changes()
     assert changes is not None
     assert changes.removed_tasks == ("t1",)
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from aiohttp import web
 
-from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, EtcdSilent, range_end
+from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, EtcdSilent, find_range_end
 
 
 def ask(answer, *, status=200, stream=False):
@@ -70,4 +70,4 @@ def test_nobody_there_is_silence():
 
 
 def test_the_end_of_a_prefix():
-    assert range_end("/sampan/v1/") == "/sampan/v10"
+    assert find_range_end("/sampan/v1/") == "/sampan/v10"

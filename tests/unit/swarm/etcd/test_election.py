@@ -2,7 +2,7 @@ import asyncio
 
 import pytest
 
-from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent, decoded, encoded
+from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent, decode_base64, encode_base64
 from sampan.swarm.etcd.election import STAND_BACK_S, TTL_S, Election
 from sampan.swarm.etcd.members import LastManager
 
@@ -45,15 +45,15 @@ class FakeEtcd:
         header = {"revision": str(self.revision)}
         if body.get("compare") and self.holder is None:
             put = body["success"][0]["request_put"]
-            assert decoded(put["key"]) == b"/x/leader"
+            assert decode_base64(put["key"]) == b"/x/leader"
             if put["lease"] not in self.ends:
                 raise EtcdRefused(5, "requested lease not found")
-            self.holder = decoded(put["value"]).decode(), put["lease"]
+            self.holder = decode_base64(put["value"]).decode(), put["lease"]
             return {"header": header, "succeeded": True, "responses": [{"response_put": {}}]}
         found = {}
         if self.holder:
             value, lease = self.holder
-            found = {"kvs": [{"value": encoded(value), "lease": lease}]}
+            found = {"kvs": [{"value": encode_base64(value), "lease": lease}]}
         succeeded = {} if body.get("compare") else {"succeeded": True}
         return {"header": header, **succeeded, "responses": [{"response_range": found}]}
 

@@ -1,10 +1,10 @@
 import pytest
 
-from sampan.swarm.etcd.members import LastManager, LossOfQuorum, check_removal, quorum
+from sampan.swarm.etcd.members import LastManager, LossOfQuorum, check_removal, compute_quorum
 
 
 def test_quorum_is_a_majority():
-    assert [quorum(count) for count in range(1, 8)] == [1, 2, 2, 3, 3, 4, 4]
+    assert [compute_quorum(count) for count in range(1, 8)] == [1, 2, 2, 3, 3, 4, 4]
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,13 @@ from pathlib import Path
 import pytest
 
 from sampan.swarm.etcd import process
-from sampan.swarm.etcd.process import EtcdMissing, EtcdProcess, MemberSettings, TlsFiles, arguments
+from sampan.swarm.etcd.process import (
+    EtcdMissing,
+    EtcdProcess,
+    MemberSettings,
+    NodeTlsFiles,
+    make_arguments,
+)
 
 
 def settings(**changes):
@@ -23,15 +29,15 @@ def settings(**changes):
 
 
 def test_clients_are_served_on_loopback_alone():
-    words = arguments(settings())
+    words = make_arguments(settings())
     assert "--listen-client-urls=http://127.0.0.1:1" in words
     assert "--initial-cluster=n=http://192.0.2.1:2" in words
     assert "--force-new-cluster" not in words
 
 
 def test_with_certificates_peers_must_be_managers():
-    files = TlsFiles(Path("/c"), Path("/k"), Path("/r"))
-    words = arguments(settings(tls=files, joins=True), force_new_cluster=True)
+    files = NodeTlsFiles(Path("/c"), Path("/k"), Path("/r"))
+    words = make_arguments(settings(tls=files, joins=True), force_new_cluster=True)
     assert "--peer-cert-allowed-hostname=swarm-manager" in words
     assert {"--client-cert-auth", "--peer-client-cert-auth", "--force-new-cluster"} <= set(words)
     assert "--listen-peer-urls=https://0.0.0.0:2" in words
@@ -70,7 +76,7 @@ def test_a_flag_that_was_renamed_is_given_as_the_program_knows_it(
     monkeypatch.setattr(
         shutil, "which", lambda name: str(program) if name == "etcd" else find(name)
     )
-    files = TlsFiles(Path("/c"), Path("/k"), Path("/r"))
+    files = NodeTlsFiles(Path("/c"), Path("/k"), Path("/r"))
 
     async def main():
         found = EtcdProcess(settings(data_dir=tmp_path / "data", tls=files))
@@ -105,6 +111,6 @@ def test_a_process_that_ends_is_started_again_and_its_words_kept(monkeypatch, tm
         with suppress(asyncio.CancelledError):
             await running
         assert found.pid is None
-        assert process._plain('{"level":"fatal","msg":"a","error":"b"}') == "a: b"
+        assert process._parse_log_line('{"level":"fatal","msg":"a","error":"b"}') == "a: b"
 
     asyncio.run(main())

@@ -25,14 +25,14 @@ def told(interfaces, listen="0.0.0.0:2377", advertise="", data_path="", **option
     ],
 )
 def test_hosts_with_and_without_ports(text, parts):
-    assert addresses.split(text) == parts
+    assert addresses.split_address(text) == parts
 
 
 def test_joining_two_parts_of_an_address():
-    assert addresses.joined("::1", 5) == "[::1]:5"
-    assert addresses.joined("192.0.2.5", 5) == "192.0.2.5:5"
-    assert addresses.remote("192.0.2.5") == "192.0.2.5:2377"
-    assert addresses.remote("[2001:db8::1]:7") == "[2001:db8::1]:7"
+    assert addresses.join_address("::1", 5) == "[::1]:5"
+    assert addresses.join_address("192.0.2.5", 5) == "192.0.2.5:5"
+    assert addresses.parse_remote("192.0.2.5") == "192.0.2.5:2377"
+    assert addresses.parse_remote("[2001:db8::1]:7") == "[2001:db8::1]:7"
 
 
 def test_the_only_address_is_advertised():

@@ -3,9 +3,9 @@ from msgspec.structs import replace
 
 from sampan.errors import DataLoss, Unauthenticated
 from sampan.swarm import tokens
-from sampan.swarm.membership.files import Keyring, NodeFiles, PendingJoin, State
+from sampan.swarm.membership.files import Keyring, MemberState, NodeFiles, PendingJoin
 
-STATE = State(
+STATE = MemberState(
     listen_host="0.0.0.0",
     listen_port=2377,
     advertise="192.0.2.5:2377",
@@ -37,12 +37,12 @@ def test_what_is_saved_is_loaded(files):
 
 
 def test_a_locked_keyring_needs_its_key_and_shows_nothing(files):
-    key = tokens.new_unlock_key()
+    key = tokens.generate_unlock_key()
     files.save_keyring(replace(KEYRING, key="PRIVATE", unlock_key=key))
     assert files.is_locked
     assert b"PRIVATE" not in (files.folder / "keyring").read_bytes()
     with pytest.raises(Unauthenticated, match="invalid key provided"):
-        files.load_keyring(tokens.new_unlock_key())
+        files.load_keyring(tokens.generate_unlock_key())
     assert files.load_keyring(key).key == "PRIVATE"
 
 

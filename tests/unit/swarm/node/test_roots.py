@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.swarm.node.member import loses_root
+from sampan.swarm.node.member import has_lost_root
 
 
 def roots(*names):
@@ -21,4 +21,4 @@ def roots(*names):
     ],
 )
 def test_a_root_less(before, after, expected):
-    assert loses_root(before, after) is expected
+    assert has_lost_root(before, after) is expected

@@ -1,6 +1,6 @@
 """Tasks whose volumes go with them: the old one runs until the new one is ready, never both."""
 
-from sampan.swarm.model import Node, Volume, VolumeCopy, new_id
+from sampan.swarm.model import Node, Volume, VolumeCopy, generate_id
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create
 from simulation.agents import Behaviour
@@ -76,7 +76,7 @@ async def test_force_goes_on_with_the_newest_copy(swarm):
     copies = {
         node: VolumeCopy(mark=str(age), taken_ns=age) for age, node in enumerate(others, start=1)
     }
-    volume = Volume(id=new_id(), name="data-1", node_id=first.node_id, copies=copies)
+    volume = Volume(id=generate_id(), name="data-1", node_id=first.node_id, copies=copies)
     await swarm.store.apply(Create(volume))
     await swarm.until_running(service_id, 1)
     assert swarm.running_tasks(service_id)[0].node_id == others[-1]

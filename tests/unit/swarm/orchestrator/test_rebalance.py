@@ -2,8 +2,8 @@
 
 from collections import Counter
 
-from sampan.swarm.orchestrator.balance import moves
-from sampan.swarm.orchestrator.rebalance import move, targets
+from sampan.swarm.orchestrator.balance import choose_moves
+from sampan.swarm.orchestrator.rebalance import list_targets, plan_move
 from sampan.swarm.states import NodeState
 from sampan.wire.services import PlacementPreference, PlacementRules, SpreadOver, UpdatePolicy
 from simulation.agents import Behaviour
@@ -50,9 +50,9 @@ async def test_all_at_once_by_hand(swarm):
     service_id = await swarm.create(spec(replicas=6))
     await swarm.until_running(service_id, 6)
     await lose_and_regain(swarm, service_id, nodes[0], 6)
-    found = list(moves(swarm.service(service_id), swarm.tables, targets(swarm.tables)))
+    found = list(choose_moves(swarm.service(service_id), swarm.tables, list_targets(swarm.tables)))
     assert len(found) == 2
-    await swarm.store.apply(*map(move, found))
+    await swarm.store.apply(*map(plan_move, found))
     await swarm.pass_s(60)
     assert spread(swarm, service_id) == [2, 2, 2]
     assert swarm.status(service_id) == "completed"
@@ -68,8 +68,8 @@ async def test_a_move_that_fails_brings_no_older_spec_back(swarm):
     await lose_and_regain(swarm, service_id, nodes[0], 4)
     there = {task.id for task in swarm.tasks(service_id)}
     swarm.agents.behave = lambda task: Behaviour(rejected=task.id not in there)
-    found = list(moves(swarm.service(service_id), swarm.tables, targets(swarm.tables)))
-    await swarm.store.apply(*map(move, found))
+    found = list(choose_moves(swarm.service(service_id), swarm.tables, list_targets(swarm.tables)))
+    await swarm.store.apply(*map(plan_move, found))
     await swarm.pass_s(60)
     assert swarm.status(service_id) == "paused"
     images = {t.spec.ContainerSpec.Image for t in swarm.running_tasks(service_id)}
@@ -83,7 +83,7 @@ async def test_preferences_come_before_single_nodes(swarm):
     service_id = await swarm.create(spec(replicas=6, template=rules))
     await swarm.until_running(service_id, 6)
     await swarm.add_nodes(1, rack="b")
-    found = list(moves(swarm.service(service_id), swarm.tables, targets(swarm.tables)))
+    found = list(choose_moves(swarm.service(service_id), swarm.tables, list_targets(swarm.tables)))
     assert len(found) == 3  # half of them to the other rack
 
 
@@ -93,4 +93,6 @@ async def test_a_node_without_room_gets_nothing(swarm):
     await swarm.until_running(service_id, 6)
     (new,) = await swarm.add_nodes(1)
     await swarm.change_node(new, Availability="pause")
-    assert not list(moves(swarm.service(service_id), swarm.tables, targets(swarm.tables)))
+    assert not list(
+        choose_moves(swarm.service(service_id), swarm.tables, list_targets(swarm.tables))
+    )

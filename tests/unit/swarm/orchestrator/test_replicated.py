@@ -1,5 +1,5 @@
 from sampan.swarm.model import Task, TaskStatus
-from sampan.swarm.orchestrator.replicated import free_slots, keep_best
+from sampan.swarm.orchestrator.replicated import list_free_slots, split_surplus
 from sampan.swarm.states import TaskState
 from sampan.wire.services import TaskRestart, TaskSpec
 from simulation.agents import Behaviour
@@ -17,7 +17,7 @@ def _numbers(slots: list[list[Task]]) -> list[int]:
 
 def test_the_surplus_leaves_an_even_spread():
     slots = [_slot(1, "a"), _slot(2, "a"), _slot(3, "a"), _slot(4, "b"), _slot(5, "c")]
-    kept, surplus = keep_best(slots, 3)
+    kept, surplus = split_surplus(slots, 3)
     assert (_numbers(kept), _numbers(surplus)) == ([1, 4, 5], [2, 3])
 
 
@@ -25,13 +25,13 @@ def test_what_does_not_run_goes_first_and_before_it_what_has_no_node():
     pending = _slot(1, "", TaskState.PENDING)
     starting = _slot(2, "a", TaskState.STARTING)
     slots = [pending, starting, _slot(3, "a"), _slot(4, "b")]
-    assert _numbers(keep_best(slots, 3)[1]) == [1]
-    assert _numbers(keep_best(slots, 2)[1]) == [1, 2]
+    assert _numbers(split_surplus(slots, 3)[1]) == [1]
+    assert _numbers(split_surplus(slots, 2)[1]) == [1, 2]
 
 
 def test_the_lowest_numbers_are_taken():
-    assert list(free_slots({1: 0, 3: 0}, 3)) == [2, 4, 5]
-    assert list(free_slots({}, -1)) == []
+    assert list(list_free_slots({1: 0, 3: 0}, 3)) == [2, 4, 5]
+    assert list(list_free_slots({}, -1)) == []
 
 
 async def test_scaling_up_and_down_and_to_nothing(swarm):

@@ -3,7 +3,7 @@ from itertools import pairwise
 import pytest
 
 from sampan.swarm.model import Task, TaskStatus
-from sampan.swarm.orchestrator.restart import judge
+from sampan.swarm.orchestrator.restart import judge_restart
 from sampan.swarm.states import NodeState, TaskState
 from sampan.wire.services import TaskRestart, TaskSpec
 from simulation.agents import Behaviour
@@ -29,29 +29,29 @@ def _task(policy: TaskRestart, state: TaskState = TaskState.FAILED, **parts: obj
 )
 def test_the_condition_decides(condition: str, state: TaskState, restarts: bool):
     task = _task(TaskRestart(Condition=condition), state)
-    assert judge(task, [task], 0).restarts is restarts
+    assert judge_restart(task, [task], 0).restarts is restarts
 
 
 def test_a_job_that_completed_is_never_restarted():
     task = _task(TaskRestart(Condition="any"), TaskState.COMPLETE)
-    assert not judge(task, [task], 0, job=True).restarts
+    assert not judge_restart(task, [task], 0, job=True).restarts
 
 
 def test_attempts_are_the_tasks_of_the_same_spec_after_the_first():
     policy = TaskRestart(MaxAttempts=2)
     old = _task(policy, id="0", spec_version=0, created_ns=1)
     slot = [old, *(_task(policy, id=str(n), created_ns=n) for n in (2, 3))]
-    verdict = judge(slot[-1], slot, 10)
+    verdict = judge_restart(slot[-1], slot, 10)
     assert (verdict.restarts, verdict.reason) == (True, "1 of 2 attempts made")
     slot.append(_task(policy, id="4", created_ns=4))
-    assert not judge(slot[-1], slot, 10).restarts
+    assert not judge_restart(slot[-1], slot, 10).restarts
 
 
 def test_only_attempts_within_the_window_count():
     policy = TaskRestart(MaxAttempts=2, Window=100)
     slot = [_task(policy, id=str(n), created_ns=n) for n in (10, 20, 90)]
-    assert not judge(slot[-1], slot, 115).restarts
-    assert judge(slot[-1], slot, 125).restarts
+    assert not judge_restart(slot[-1], slot, 115).restarts
+    assert judge_restart(slot[-1], slot, 125).restarts
 
 
 async def test_a_failed_task_has_a_successor_after_the_delay(swarm):

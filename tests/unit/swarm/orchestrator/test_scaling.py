@@ -8,10 +8,16 @@ import pytest
 from sampan.lib.clock import NANOS
 from sampan.swarm.model import ScalingStatus, Service
 from sampan.swarm.orchestrator.autoscaler import Autoscaler
-from sampan.swarm.orchestrator.policies import replicas_of
-from sampan.swarm.orchestrator.scaling import CPU, REQUESTS, Scaling, decide, needed
+from sampan.swarm.orchestrator.policies import get_replicas
+from sampan.swarm.orchestrator.scaling import (
+    CPU,
+    REQUESTS,
+    Scaling,
+    compute_replicas,
+    decide_replicas,
+)
+from sampan.swarm.service_labels import keep_scaled_replicas, set_replicas
 from sampan.swarm.store.interface import Update
-from sampan.swarm.wishes import with_own_count, with_replicas
 from simulation.swarm import spec
 
 WISH = Scaling(least=2, most=10, cpu=50, calm_ns=300 * NANOS)
@@ -36,20 +42,20 @@ LABELS = {
     ],
 )
 def test_how_many_a_load_needs(count, loads, wanted):
-    assert needed(WISH, count, {CPU: loads})[0] == wanted
+    assert compute_replicas(WISH, count, {CPU: loads})[0] == wanted
 
 
 def test_of_two_aims_the_one_that_needs_more_counts_and_is_told():
     wish = Scaling(least=1, most=10, cpu=50, calm_ns=60 * NANOS, requests=20)
-    count, status = decide(
+    count, status = decide_replicas(
         wish, 2, {CPU: [60, 60], REQUESTS: [30, 50]}, ScalingStatus(), 40 * NANOS
     )
     assert (count, status.before, status.after) == (4, 2, 4)
     assert status.reason == "40 connections/s for each task, 20 aimed at"
     calm = {CPU: [5] * 4, REQUESTS: [9] * 4}
-    count, status = decide(wish, 4, calm, status, 80 * NANOS)
+    count, status = decide_replicas(wish, 4, calm, status, 80 * NANOS)
     assert (count, status.after) == (4, 4)
-    count, status = decide(wish, 4, calm, status, 140 * NANOS)
+    count, status = decide_replicas(wish, 4, calm, status, 140 * NANOS)
     assert (count, status.reason) == (
         2,
         "fewer would have done for 60 s; 9 connections/s for each task, 20 aimed at",
@@ -61,7 +67,9 @@ def test_more_at_once_fewer_after_the_calm_time():
     for second in range(0, 1200, 15):
         load = 400 if 60 <= second < 300 else 80  # of all tasks together
         before = count
-        count, status = decide(WISH, count, {CPU: [load // count] * count}, status, second * NANOS)
+        count, status = decide_replicas(
+            WISH, count, {CPU: [load // count] * count}, status, second * NANOS
+        )
         if count != before:
             history.append((second, count))
     assert history == [(60, 4), (90, 8), (600, 2)]
@@ -72,7 +80,7 @@ def test_a_load_that_goes_up_and_down_moves_little():
     for second in range(0, 7200, 15):
         loads = [random.randrange(25, 75) for _ in range(count)]
         before = count
-        count, status = decide(WISH, count, {CPU: loads}, status, second * NANOS)
+        count, status = decide_replicas(WISH, count, {CPU: loads}, status, second * NANOS)
         changes += count != before
         assert 2 <= count <= 10
     assert changes <= 24
@@ -102,10 +110,10 @@ async def test_it_follows_the_load_and_survives_its_leader(swarm):
 
 
 def test_what_clients_send_back_does_not_count():
-    old = with_replicas(spec(Labels=LABELS), 5)
-    assert replicas_of(with_own_count(spec(replicas=2, Labels=LABELS), old)) == 5
-    assert replicas_of(with_own_count(spec(replicas=9, Labels=LABELS), None)) == 6
-    assert replicas_of(with_own_count(spec(replicas=9), old)) == 9
+    old = set_replicas(spec(Labels=LABELS), 5)
+    assert get_replicas(keep_scaled_replicas(spec(replicas=2, Labels=LABELS), old)) == 5
+    assert get_replicas(keep_scaled_replicas(spec(replicas=9, Labels=LABELS), None)) == 6
+    assert get_replicas(keep_scaled_replicas(spec(replicas=9), old)) == 9
 
 
 def test_updates_say_that_the_number_stays(manager_with_service):
@@ -113,7 +121,7 @@ def test_updates_say_that_the_number_stays(manager_with_service):
     wanted = spec(replicas=9, Labels=LABELS)
     answer = manager.do(manager.control.services.update("web", version, wanted))
     assert answer.Warnings == ["service web scales by itself: its number of replicas stays 2"]
-    assert replicas_of(manager.store.tables.all(Service)[0].spec) == 2
+    assert get_replicas(manager.store.tables.all(Service)[0].spec) == 2
 
 
 @pytest.fixture

@@ -5,8 +5,8 @@ from collections import Counter, defaultdict
 import msgspec
 
 from sampan.errors import InvalidArgument
-from sampan.swarm import wishes
-from sampan.swarm.control.services import new_job, updated_job
+from sampan.swarm import service_labels
+from sampan.swarm.control.services import start_job, update_job
 from sampan.swarm.model import Cluster, JobStatus
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Update
@@ -29,7 +29,7 @@ async def begin(swarm, wanted):
     """As the API writes it."""
     service_id = await swarm.create(spec(replicas=0))
     service = swarm.service(service_id)
-    status = new_job(wanted, swarm.clock.now_ns())
+    status = start_job(wanted, swarm.clock.now_ns())
     await swarm.store.apply(Update(msgspec.structs.replace(service, spec=wanted, job=status)))
     return service_id
 
@@ -83,12 +83,12 @@ def test_a_run_that_still_goes_on():
 
 
 def test_updates_wait_for_their_time_unless_they_are_forced():
-    first = new_job(job(), 5)
+    first = start_job(job(), 5)
     assert (first.last_execution_ns, first.considered_ns) == (0, 5)
-    assert updated_job(first, job(), job(image="other"), 9) == first
-    assert updated_job(first, job(), job("0 4 * * *"), 9).considered_ns == 9
+    assert update_job(first, job(), job(image="other"), 9) == first
+    assert update_job(first, job(), job("0 4 * * *"), 9).considered_ns == 9
     forced = job(template={"ForceUpdate": 1})
-    assert updated_job(first, job(), forced, 9).iteration == 1
+    assert update_job(first, job(), forced, 9).iteration == 1
 
 
 def failing(task):
@@ -154,7 +154,7 @@ def test_a_manager_without_the_time_zone_runs_nothing(monkeypatch):
     async def play():
         async with Swarm().running() as swarm:
             await swarm.add_nodes(1)
-            monkeypatch.setattr(wishes, "_parsed", refuse)
+            monkeypatch.setattr(service_labels, "_parsed", refuse)
             service_id = await begin(swarm, job())
             await swarm.pass_s(60)
             assert not swarm.tasks(service_id)

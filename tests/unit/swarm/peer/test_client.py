@@ -5,31 +5,31 @@ import pytest
 
 from sampan import errors
 from sampan.swarm.peer import faults
-from sampan.swarm.peer.client import Managers, PeerClient, Unreachable
-from sampan.swarm.store.interface import NameTaken, NoQuorum, OutOfDate
+from sampan.swarm.peer.client import KnownManagers, NodeUnreachable, PeerClient
+from sampan.swarm.store.interface import NoQuorum, ObjectNameTaken, OutOfDate
 
 
 def test_the_manager_that_answered_is_asked_first():
-    managers = Managers(["a", "b", "c", "a"])
-    assert sorted(managers.in_order()) == ["a", "b", "c"]
+    managers = KnownManagers(["a", "b", "c", "a"])
+    assert sorted(managers.list_in_order()) == ["a", "b", "c"]
     managers.answered("b")
-    assert managers.in_order()[0] == "b"
+    assert managers.list_in_order()[0] == "b"
     managers.failed("b")
-    assert sorted(managers.in_order()) == ["a", "b", "c"]
+    assert sorted(managers.list_in_order()) == ["a", "b", "c"]
 
 
 def test_an_empty_list_is_no_news():
-    managers = Managers(["a"])
+    managers = KnownManagers(["a"])
     managers.replace([])
     assert managers.addresses == ("a",)
     managers.answered("a")
     managers.replace(["b"])
-    assert managers.in_order() == ["b"]
+    assert managers.list_in_order() == ["b"]
 
 
 def test_failures_arrive_as_what_they_were():
     for sent, kind in (
-        (NameTaken("config", "x"), errors.AlreadyExists),
+        (ObjectNameTaken("config", "x"), errors.AlreadyExists),
         (OutOfDate(), OutOfDate),
         (NoQuorum(), NoQuorum),
         (errors.SampanError("odd"), errors.Internal),
@@ -51,6 +51,6 @@ async def test_a_stream_that_never_begins_is_given_up():
         async def request(self, *_, **__):
             yield await asyncio.Event().wait()
 
-    with pytest.raises(Unreachable):
+    with pytest.raises(NodeUnreachable):
         async with Paused(None).stream("a", "/", None):
             pass

@@ -8,10 +8,10 @@ from aiohttp.streams import StreamReader
 from aiohttp.test_utils import make_mocked_request
 
 from sampan.errors import InvalidArgument
-from sampan.swarm.ca import Identity
+from sampan.swarm.ca import NodeSubject
 from sampan.swarm.peer.server import STRANGERS_BODY_BYTES, PeerCall
 
-MEMBER = Identity("node", "worker", "cluster")
+MEMBER = NodeSubject("node", "worker", "cluster")
 
 
 async def read(identity, length):

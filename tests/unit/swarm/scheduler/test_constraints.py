@@ -3,10 +3,10 @@ import pytest
 from sampan.errors import InvalidArgument
 from sampan.swarm.model import Node, NodeDescription, NodeStatus
 from sampan.swarm.scheduler.constraints import (
-    label_value,
-    node_matches,
+    get_label_value,
+    has_platform,
+    is_node_allowed,
     parse,
-    runs_platform,
 )
 from sampan.wire.services import PlatformSpec
 from sampan.wire.swarm import NodeSpec
@@ -50,12 +50,12 @@ NODE = Node(
     ],
 )
 def test_a_constraint_holds_or_not(text: str, holds: bool):
-    assert node_matches([text], NODE) is holds
+    assert is_node_allowed([text], NODE) is holds
 
 
 def test_all_must_hold():
-    assert node_matches(["node.role==manager", "node.labels.zone==a"], NODE)
-    assert not node_matches(["node.role==manager", "node.labels.zone==b"], NODE)
+    assert is_node_allowed(["node.role==manager", "node.labels.zone==a"], NODE)
+    assert not is_node_allowed(["node.role==manager", "node.labels.zone==b"], NODE)
 
 
 @pytest.mark.parametrize(
@@ -77,13 +77,13 @@ def test_the_grammar_is_swarmkits(text: str, message: str):
 
 
 def test_platforms_go_by_either_name_of_an_architecture():
-    assert runs_platform([], NODE)
-    assert runs_platform([PlatformSpec(Architecture="amd64", OS="linux")], NODE)
-    assert runs_platform([PlatformSpec(OS="windows"), PlatformSpec(OS="linux")], NODE)
-    assert not runs_platform([PlatformSpec(Architecture="arm64", OS="linux")], NODE)
+    assert has_platform([], NODE)
+    assert has_platform([PlatformSpec(Architecture="amd64", OS="linux")], NODE)
+    assert has_platform([PlatformSpec(OS="windows"), PlatformSpec(OS="linux")], NODE)
+    assert not has_platform([PlatformSpec(Architecture="arm64", OS="linux")], NODE)
 
 
 def test_what_is_spread_over():
-    assert label_value("node.labels.zone", NODE) == "A"
-    assert label_value("engine.labels.disk", NODE) == "ssd"
-    assert label_value("node.labels.none", NODE) == ""
+    assert get_label_value("node.labels.zone", NODE) == "A"
+    assert get_label_value("engine.labels.disk", NODE) == "ssd"
+    assert get_label_value("node.labels.none", NODE) == ""

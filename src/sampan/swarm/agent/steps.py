@@ -1,4 +1,4 @@
-"""One step of a task: from what is wanted and what was observed to what is to be done (pure).
+"""Decides a task's next step from its desired and observed states (pure).
 
     observed     desired ready        desired running, complete    desired shutdown, remove
     assigned     accept               accept                       stop
@@ -23,12 +23,12 @@ from enum import StrEnum
 import msgspec
 
 from sampan.errors import SampanError
-from sampan.swarm.agent.executor import NotYet, Observed, TaskExited
+from sampan.swarm.agent.executor import NotYet, ObservedTask, TaskExited
 from sampan.swarm.model import ContainerStatus, TaskStatus
 from sampan.swarm.states import TaskState, has_ended
 
 
-class Step(StrEnum):
+class TaskStep(StrEnum):
     ACCEPT = "accept"
     PREPARE = "prepare"
     START = "start"
@@ -37,85 +37,85 @@ class Step(StrEnum):
 
 
 _STEPS = {
-    TaskState.ASSIGNED: Step.ACCEPT,
-    TaskState.ACCEPTED: Step.PREPARE,
-    TaskState.PREPARING: Step.PREPARE,
-    TaskState.STARTING: Step.START,
-    TaskState.RUNNING: Step.WATCH,
+    TaskState.ASSIGNED: TaskStep.ACCEPT,
+    TaskState.ACCEPTED: TaskStep.PREPARE,
+    TaskState.PREPARING: TaskStep.PREPARE,
+    TaskState.STARTING: TaskStep.START,
+    TaskState.RUNNING: TaskStep.WATCH,
 }
 _ENTERED = {
-    Step.PREPARE: (TaskState.PREPARING, "preparing"),
-    Step.START: (TaskState.STARTING, "starting"),
+    TaskStep.PREPARE: (TaskState.PREPARING, "preparing"),
+    TaskStep.START: (TaskState.STARTING, "starting"),
 }
 _LEFT = {
-    Step.ACCEPT: (TaskState.ACCEPTED, "accepted"),
-    Step.PREPARE: (TaskState.READY, "prepared"),
-    Step.START: (TaskState.RUNNING, "started"),
-    Step.WATCH: (TaskState.COMPLETE, "finished"),
-    Step.STOP: (TaskState.SHUTDOWN, "shutdown"),
+    TaskStep.ACCEPT: (TaskState.ACCEPTED, "accepted"),
+    TaskStep.PREPARE: (TaskState.READY, "prepared"),
+    TaskStep.START: (TaskState.RUNNING, "started"),
+    TaskStep.WATCH: (TaskState.COMPLETE, "finished"),
+    TaskStep.STOP: (TaskState.SHUTDOWN, "shutdown"),
 }
 
 
-def next_step(desired: TaskState, observed: TaskState) -> Step | None:
-    """None: nothing before somebody wants something else."""
+def choose_step(desired: TaskState, observed: TaskState) -> TaskStep | None:
+    """Return the next step, or None if there is none until the desired state changes."""
     if has_ended(observed):
         return None
     if is_over(desired):
-        return Step.STOP
+        return TaskStep.STOP
     if observed == TaskState.READY:
-        return Step.START if desired >= TaskState.RUNNING else None
+        return TaskStep.START if desired >= TaskState.RUNNING else None
     return _STEPS.get(observed)
 
 
 def is_over(desired: TaskState) -> bool:
-    """It shall not run (any more)."""
+    """Return whether the desired state says that the task must not run any more."""
     return desired >= TaskState.SHUTDOWN
 
 
-def entered(status: TaskStatus, step: Step, now_ns: int) -> TaskStatus:
-    """The status to report before `step` is done; the same object where it's no news."""
+def enter_step(status: TaskStatus, step: TaskStep, now_ns: int) -> TaskStatus:
+    """Return the status to report before `step`; the same object if nothing changes."""
     if step not in _ENTERED:
         return status
     state, message = _ENTERED[step]
-    return status if status.state == state else _moved(status, state, message, now_ns)
+    return status if status.state == state else _set_state(status, state, message, now_ns)
 
 
-def left(
-    status: TaskStatus, step: Step, failure: SampanError | None, seen: Observed, now_ns: int
+def leave_step(
+    status: TaskStatus, step: TaskStep, failure: SampanError | None, seen: ObservedTask, now_ns: int
 ) -> TaskStatus:
-    """The status after `step`, done or failed; `seen` is what is there now."""
-    status = _with(status, seen)
+    """Return the status after `step` was done or failed; `seen` describes the container now."""
+    status = _add_observed(status, seen)
     if failure is None:
-        return _moved(status, *_LEFT[step], now_ns)
+        return _set_state(status, *_LEFT[step], now_ns)
     if isinstance(failure, TaskExited):
-        status = _exited(status, failure.exit_code)
-    elif isinstance(failure, NotYet) or step is Step.STOP:
+        status = _set_exit_code(status, failure.exit_code)
+    elif isinstance(failure, NotYet) or step is TaskStep.STOP:
         return msgspec.structs.replace(status, err=failure.message)
     begun = status.state >= TaskState.STARTING
     state = TaskState.FAILED if begun else TaskState.REJECTED
     return msgspec.structs.replace(status, state=state, timestamp_ns=now_ns, err=failure.message)
 
 
-def must_be_tried_again(step: Step, failure: SampanError | None) -> bool:
-    """After a pause."""
+def needs_retry(step: TaskStep, failure: SampanError | None) -> bool:
+    """Return whether the failed step is to be repeated after a pause."""
     if failure is None or isinstance(failure, TaskExited):
         return False
-    return isinstance(failure, NotYet) or step is Step.STOP
+    return isinstance(failure, NotYet) or step is TaskStep.STOP
 
 
-def _moved(status: TaskStatus, state: TaskState, message: str, now_ns: int) -> TaskStatus:
+def _set_state(status: TaskStatus, state: TaskState, message: str, now_ns: int) -> TaskStatus:
     return msgspec.structs.replace(
         status, state=state, message=message, err="", timestamp_ns=now_ns
     )
 
 
-def _with(status: TaskStatus, seen: Observed) -> TaskStatus:
+def _add_observed(status: TaskStatus, seen: ObservedTask) -> TaskStatus:
     return msgspec.structs.replace(
         status, container=seen.container or status.container, ports=seen.ports or status.ports
     )
 
 
-def _exited(status: TaskStatus, exit_code: int) -> TaskStatus:
+def _set_exit_code(status: TaskStatus, exit_code: int) -> TaskStatus:
     container = status.container or ContainerStatus()
     container = msgspec.structs.replace(container, exit_code=exit_code, pid=0)
     return msgspec.structs.replace(status, container=container)

@@ -27,8 +27,8 @@ from sampan.swarm.membership import addresses
 from sampan.swarm.membership.documents import CERTIFICATE, ROOT, CertificateRequest, Issued
 from sampan.swarm.membership.files import Keyring, PendingJoin
 from sampan.swarm.node.identity import NodeIdentity
-from sampan.swarm.peer.client import PeerClient, Unreachable
-from sampan.swarm.peer.credentials import stranger
+from sampan.swarm.peer.client import NodeUnreachable, PeerClient
+from sampan.swarm.peer.credentials import make_stranger_context
 from sampan.swarm.tokens import parse_token
 
 log = logging.getLogger(__name__)
@@ -42,10 +42,12 @@ class WrongRoot(InvalidArgument):
 
 
 async def _ask_remotes(pending: PendingJoin, address: str) -> Issued:
-    """Ask each remote in turn. Raises BadToken, WrongRoot, Unavailable, or what a manager says."""
+    """Ask each remote in turn for a certificate. Raises BadToken, WrongRoot, Unavailable, or a
+    manager's error.
+    """
     token = parse_token(pending.token)
     request = CertificateRequest(
-        csr=ca.request(pending.key.encode()).decode(),
+        csr=ca.make_request(pending.key.encode()).decode(),
         token=pending.token,
         availability=pending.availability,
         address=address,
@@ -53,22 +55,22 @@ async def _ask_remotes(pending: PendingJoin, address: str) -> Issued:
     failure: Unavailable | None = None
     for remote in pending.remotes:
         try:
-            async with aclosing(PeerClient(partial(stranger, None))) as client:
+            async with aclosing(PeerClient(partial(make_stranger_context, None))) as client:
                 root = await client.call(remote, ROOT, None)
             if not token.fits(root):
                 raise WrongRoot(f"{int(token.ca_digest, 36):064x}")
-            async with aclosing(PeerClient(partial(stranger, root))) as client:
+            async with aclosing(PeerClient(partial(make_stranger_context, root))) as client:
                 return await client.call(remote, CERTIFICATE, request)
         except Unavailable as error:
             failure = error
     raise failure or InvalidArgument("at least 1 RemoteAddr is required to join")
 
 
-async def get_certificate(identity: NodeIdentity) -> None:
-    """Raises what a manager says, Unavailable."""
+async def obtain_certificate(identity: NodeIdentity) -> None:
+    """Get this node's certificate and save it with the new state. Raises Unavailable and others."""
     pending = identity.state.join
     assert pending is not None
-    host = addresses.split(identity.state.advertise)[0]
+    host = addresses.split_address(identity.state.advertise)[0]
     issued = await _ask_remotes(pending, host)
     keyring = Keyring(certificate=issued.certificate, key=pending.key, roots=issued.roots)
     await identity.keep(keyring)
@@ -84,8 +86,8 @@ async def get_certificate(identity: NodeIdentity) -> None:
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class Joining:
-    """Tries until it has worked, or can't any more: `attempts` to reach anybody, or for ever."""
+class JoinAttempts:
+    """Repeats `attempt` until it works, is refused, or has reached nobody `attempts` times."""
 
     attempt: Callable[[], Awaitable[None]]
     failed: Callable[[SampanError], None]
@@ -97,7 +99,7 @@ class Joining:
             try:
                 await self.attempt()
                 return
-            except Unreachable as error:
+            except NodeUnreachable as error:
                 failures += 1
                 if failures == self.attempts:
                     self.failed(error)

@@ -1,7 +1,7 @@
 import asyncio
 
 from sampan.lib.workers import Workers
-from sampan.swarm.agent.local import TaskFolder, TaskRecord, TaskRecords
+from sampan.swarm.agent.task_records import TaskFolder, TaskRecord, TaskRecords
 from sampan.swarm.model import TaskStatus
 from sampan.swarm.states import TaskState
 from unit.swarm.agent.fake_node import task

@@ -21,7 +21,7 @@ from sampan.lib.log import fields
 from sampan.lib.workers import Workers
 from sampan.linux import tcpdiag
 from sampan.linux.tcpdiag import Connection
-from sampan.swarm.etcd.members import Member
+from sampan.swarm.etcd.members import EtcdMember
 
 log = logging.getLogger(__name__)
 
@@ -30,10 +30,13 @@ REPEATS = 4  # 0.2 s, and twice the pause before each further time
 
 
 class SilentPeers:
-    """`own_port` is where this member listens; `members` gives all, as this one knows them."""
+    """Aborts dead connections between etcd members. This member listens at `own_port`."""
 
     def __init__(
-        self, own_port: int, members: Callable[[], Awaitable[Sequence[Member]]], workers: Workers
+        self,
+        own_port: int,
+        members: Callable[[], Awaitable[Sequence[EtcdMember]]],
+        workers: Workers,
     ) -> None:
         self._own_port = own_port
         self._list = members
@@ -41,11 +44,11 @@ class SilentPeers:
         self._peers: frozenset[tuple[str, int]] = frozenset()
 
     async def run(self) -> None:
-        """Until cancelled, or until a kernel says that it can't end connections."""
+        """Check each second, until cancelled or the kernel can't abort connections."""
         while True:
             await asyncio.sleep(PERIOD_S)
             try:
-                self._peers = peers(await self._list()) or self._peers
+                self._peers = list_peer_addresses(await self._list()) or self._peers
                 ended = await self._workers.run(self._end)
             except SampanError as error:  # the own member is silent: those known last count
                 log.debug(fields("peers not listed", reason=error.message))
@@ -61,14 +64,14 @@ class SilentPeers:
         there = tcpdiag.established(local_port=self._own_port)
         for port in ports:
             there += tcpdiag.established(remote_port=port)
-        ended = silent(there, self._own_port, self._peers)
+        ended = list_silent(there, self._own_port, self._peers)
         for connection in ended:
             tcpdiag.abort(connection)
         return ended
 
 
-def peers(members: Iterable[Member]) -> frozenset[tuple[str, int]]:
-    """Their addresses and ports; names (which nobody but an operator can have given) are left."""
+def list_peer_addresses(members: Iterable[EtcdMember]) -> frozenset[tuple[str, int]]:
+    """Return the members' addresses and ports, skipping members that have a host name."""
     found = set()
     for member in members:
         url = urlsplit(member.peer_url)
@@ -79,10 +82,10 @@ def peers(members: Iterable[Member]) -> frozenset[tuple[str, int]]:
     return frozenset(found)
 
 
-def silent(
+def list_silent(
     connections: Iterable[Connection], own_port: int, peers: frozenset[tuple[str, int]]
 ) -> list[Connection]:
-    """Those with members that have been waiting for an answer for too long."""
+    """Return the connections with members whose data has gone unacknowledged for too long."""
     hosts = {host for host, _ in peers}
     return [
         one

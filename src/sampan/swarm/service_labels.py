@@ -1,8 +1,8 @@
-"""What services can ask for here and not with Docker: labels of the service (pure).
+"""The labels of services that switch on features beyond Docker's (pure).
 
 Docker's clients send back the members of a spec that they know, and all labels. So whatever isn't
 Docker's is a label, survives `docker service update`, and can stand in any stack file. What can't
-be read is refused by `check_wishes`; on services of other times it means nothing.
+be read is refused by `check_labels`; on services of other times it means nothing.
 """
 
 from contextlib import suppress
@@ -14,9 +14,9 @@ from sampan.errors import InvalidArgument
 from sampan.lib.clock import NANOS
 from sampan.lib.goduration import parse_duration_ns
 from sampan.lib.labels import HEALTH_ON_FAILURE
-from sampan.swarm.orchestrator.policies import networks_of
+from sampan.swarm.orchestrator.policies import list_networks
 from sampan.swarm.orchestrator.scaling import Scaling
-from sampan.swarm.schedules import Schedule, parse_schedule
+from sampan.swarm.schedules import CronSchedule, parse_schedule
 from sampan.wire.services import PortConfig, ReplicatedMode, ServiceSpec
 
 PREFIX = "org.sampan."
@@ -38,15 +38,15 @@ KNOWN = frozenset(
 FAMILIES = ("org.sampan.scale", "org.sampan.proxy", KEEP_SOURCE, SCHEDULE, REBALANCE)
 
 
-def schedule_text(spec: ServiceSpec) -> tuple[str, str]:
-    """The schedule and its time zone as written; "" for a service without."""
+def get_schedule_text(spec: ServiceSpec) -> tuple[str, str]:
+    """Return the schedule and its time zone as written; "" for a service without one."""
     labels = spec.Labels or {}
     text = labels.get(SCHEDULE, "")
     return (text, labels.get(TIMEZONE, "")) if text else ("", "")
 
 
-def schedule_of(spec: ServiceSpec) -> Schedule | None:
-    text, zone = schedule_text(spec)
+def find_schedule(spec: ServiceSpec) -> CronSchedule | None:
+    text, zone = get_schedule_text(spec)
     with suppress(InvalidArgument):
         return _parsed(text, zone) if text else None
     return None
@@ -55,32 +55,31 @@ def schedule_of(spec: ServiceSpec) -> Schedule | None:
 _parsed = lru_cache(maxsize=1000)(parse_schedule)
 
 
-def overlap_of(spec: ServiceSpec) -> str:
-    """What to do when it is time and the run before still goes on."""
+def get_overlap(spec: ServiceSpec) -> str:
+    """Return what to do if a job is due while its last run goes on: skip, wait or replace."""
     return (spec.Labels or {}).get(OVERLAP) or SKIP
 
 
-def rebalance_ns(spec: ServiceSpec) -> int:
-    """The least time between two moves of tasks; 0: none by itself."""
+def get_rebalance_ns(spec: ServiceSpec) -> int:
+    """Return the least time between two automatic moves of tasks; 0 if they are off."""
     with suppress(InvalidArgument):
-        return _pace(spec)
+        return _parse_pace_ns(spec)
     return 0
 
 
-def _pace(spec: ServiceSpec) -> int:
+def _parse_pace_ns(spec: ServiceSpec) -> int:
     text = (spec.Labels or {}).get(REBALANCE, "")
-    return _duration(REBALANCE, text) if text else 0
+    return _parse_duration(REBALANCE, text) if text else 0
 
 
-def scaling_of(spec: ServiceSpec) -> Scaling | None:
-    """None for a service whose replicas are its owner's choice."""
+def find_scaling(spec: ServiceSpec) -> Scaling | None:
+    """Return the autoscaling settings; None if the service has no valid ones."""
     with suppress(InvalidArgument):
-        return _scaling(spec)
+        return _parse_scaling(spec)
     return None
 
 
-def _scaling(spec: ServiceSpec) -> Scaling | None:
-    """Raises InvalidArgument."""
+def _parse_scaling(spec: ServiceSpec) -> Scaling | None:
     labels = spec.Labels or {}
     if not labels.keys() & {LEAST, MOST, CPU, REQUESTS, CALM}:
         return None
@@ -88,71 +87,72 @@ def _scaling(spec: ServiceSpec) -> Scaling | None:
         raise InvalidArgument(f"to scale by itself a service needs {MOST} and {CPU} or {REQUESTS}")
     if spec.Mode.Replicated is None:
         raise InvalidArgument("only replicated services can scale by themselves")
-    least, most = _number(LEAST, labels.get(LEAST) or "1"), _number(MOST, labels[MOST])
+    least, most = _parse_number(LEAST, labels.get(LEAST) or "1"), _parse_number(MOST, labels[MOST])
     if not 1 <= least <= most:
         raise InvalidArgument(f"{LEAST} must be at least 1 and not above {MOST}")
-    cpu = _number(CPU, labels[CPU].removesuffix("%")) if labels.get(CPU) else 0
+    cpu = _parse_number(CPU, labels[CPU].removesuffix("%")) if labels.get(CPU) else 0
     if labels.get(CPU) and not 1 <= cpu <= 10000:
         raise InvalidArgument(f"{CPU} must be between 1% and 10000%")
-    requests = _number(REQUESTS, labels[REQUESTS]) if labels.get(REQUESTS) else 0
+    requests = _parse_number(REQUESTS, labels[REQUESTS]) if labels.get(REQUESTS) else 0
     if labels.get(REQUESTS) and not requests:
         raise InvalidArgument(f"{REQUESTS} must be at least 1")
-    if requests and any(each.Target == "host" for each in networks_of(spec)):
+    if requests and any(each.Target == "host" for each in list_networks(spec)):
         raise InvalidArgument(f"{REQUESTS}: connections in the host's network aren't one task's")
-    calm_ns = _duration(CALM, labels[CALM]) if labels.get(CALM) else CALM_NS
+    calm_ns = _parse_duration(CALM, labels[CALM]) if labels.get(CALM) else CALM_NS
     return Scaling(least=least, most=most, cpu=cpu, calm_ns=calm_ns, requests=requests)
 
 
-def _number(key: str, text: str) -> int:
+def _parse_number(key: str, text: str) -> int:
     if not text.isascii() or not text.isdecimal() or len(text) > 9:
         raise InvalidArgument(f"{key}: {text!r} isn't a number")
     return int(text)
 
 
-def with_replicas(spec: ServiceSpec, count: int) -> ServiceSpec:
+def set_replicas(spec: ServiceSpec, count: int) -> ServiceSpec:
     return replace(spec, Mode=replace(spec.Mode, Replicated=ReplicatedMode(Replicas=count)))
 
 
-def with_own_count(new: ServiceSpec, old: ServiceSpec | None) -> ServiceSpec:
-    """A service that scales by itself keeps its number of replicas, whatever a client has read and
-    sends back; `old` None: it is created."""
-    scaling = scaling_of(new)
+def keep_scaled_replicas(new: ServiceSpec, old: ServiceSpec | None) -> ServiceSpec:
+    """Return `new` with the replicas of `old` if the service scales automatically, within its
+    bounds. `old` is None for a new service.
+    """
+    scaling = find_scaling(new)
     if scaling is None or new.Mode.Replicated is None:
         return new
     count = new.Mode.Replicated.Replicas
-    if old is not None and scaling_of(old) is not None and old.Mode.Replicated is not None:
+    if old is not None and find_scaling(old) is not None and old.Mode.Replicated is not None:
         count = old.Mode.Replicated.Replicas
-    return with_replicas(new, scaling.within(1 if count is None else count))
+    return set_replicas(new, scaling.clamp(1 if count is None else count))
 
 
-def keeps_source(spec: ServiceSpec, port: PortConfig) -> bool:
-    """Whether tasks see who asks at that port of the mesh."""
+def is_source_kept(spec: ServiceSpec, port: PortConfig) -> bool:
+    """Return whether tasks see the client's own address at this port of the routing mesh."""
     with suppress(InvalidArgument):
-        return (port.TargetPort, port.Protocol or "tcp") in _ports_in(spec, KEEP_SOURCE)
+        return (port.TargetPort, port.Protocol or "tcp") in _list_label_ports(spec, KEEP_SOURCE)
     return False
 
 
-def proxy_protocol(spec: ServiceSpec, port: PortConfig) -> int:
-    """The version in which tasks are told who asks at that port of the mesh; 0: they aren't."""
+def get_proxy_protocol(spec: ServiceSpec, port: PortConfig) -> int:
+    """Return the version of the PROXY protocol for this port of the routing mesh; 0 for none."""
     if port.Protocol in {"", "tcp"}:
         for version, label in PROXY_PROTOCOL.items():
             with suppress(InvalidArgument):
-                if (port.TargetPort, "tcp") in _ports_in(spec, label):
+                if (port.TargetPort, "tcp") in _list_label_ports(spec, label):
                     return version
     return 0
 
 
-def _ports_in(spec: ServiceSpec, label: str) -> frozenset[tuple[int, str]]:
-    """The label has target ports: "80, 53/udp". Raises InvalidArgument."""
+def _list_label_ports(spec: ServiceSpec, label: str) -> frozenset[tuple[int, str]]:
+    """Return the target ports that a label lists, like "80, 53/udp". Raises InvalidArgument."""
     text = (spec.Labels or {}).get(label, "")
     return _read_ports(label, text) if text else frozenset()
 
 
 def _check_ports(spec: ServiceSpec) -> None:
-    """Raises InvalidArgument."""
-    seen = _ports_in(spec, KEEP_SOURCE)
+    """Raise InvalidArgument for bad ports in the labels about clients' addresses."""
+    seen = _list_label_ports(spec, KEEP_SOURCE)
     for label in PROXY_PROTOCOL.values():
-        found = _ports_in(spec, label)
+        found = _list_label_ports(spec, label)
         if any(protocol != "tcp" for _, protocol in found):
             raise InvalidArgument(f"{label}: the PROXY protocol is for TCP")
         for number, _ in sorted(found & seen):
@@ -173,24 +173,24 @@ def _read_ports(label: str, text: str) -> frozenset[tuple[int, str]]:
     return frozenset(found)
 
 
-def check_wishes(spec: ServiceSpec) -> None:
-    """Raises InvalidArgument."""
+def check_labels(spec: ServiceSpec) -> None:
+    """Raise InvalidArgument if one of these labels is malformed or doesn't fit the service."""
     labels = spec.Labels or {}
     for key in labels:
         if key.startswith(FAMILIES) and key not in KNOWN:
             raise InvalidArgument(f"unknown label {key}: there are {', '.join(sorted(KNOWN))}")
-    text, zone = schedule_text(spec)
+    text, zone = get_schedule_text(spec)
     if text:
         _parsed(text, zone)
         if spec.Mode.ReplicatedJob is None and spec.Mode.GlobalJob is None:
             raise InvalidArgument("a schedule is for jobs: mode replicated-job or global-job")
     elif TIMEZONE in labels or OVERLAP in labels:
         raise InvalidArgument(f"a time zone or an overlap is nothing without {SCHEDULE}")
-    if overlap_of(spec) not in {SKIP, WAIT, REPLACE}:
+    if get_overlap(spec) not in {SKIP, WAIT, REPLACE}:
         raise InvalidArgument(f"{OVERLAP} is {SKIP}, {WAIT} or {REPLACE}")
     _check_ports(spec)
-    _scaling(spec)
-    if _pace(spec) and spec.Mode.Replicated is None:
+    _parse_scaling(spec)
+    if _parse_pace_ns(spec) and spec.Mode.Replicated is None:
         raise InvalidArgument("only replicated services can be rebalanced")
 
 
@@ -214,7 +214,7 @@ def list_label_warnings(spec: ServiceSpec) -> list[str]:
     return [f"service {spec.Name}: {text}" for text in found]
 
 
-def _duration(key: str, text: str) -> int:
+def _parse_duration(key: str, text: str) -> int:
     try:
         found = parse_duration_ns(text)
     except ValueError as error:

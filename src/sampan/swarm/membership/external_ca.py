@@ -22,9 +22,9 @@ from sampan.lib.log import fields
 from sampan.lib.tls import client_context
 from sampan.lib.webfailures import reason_of
 from sampan.swarm import ca
-from sampan.swarm.ca import Identity
+from sampan.swarm.ca import NodeSubject
 from sampan.swarm.control.refusals import Refused
-from sampan.swarm.etcd.process import TlsFiles
+from sampan.swarm.etcd.process import NodeTlsFiles
 from sampan.swarm.model import Cluster
 from sampan.wire.swarm import ExternalCA
 
@@ -65,7 +65,7 @@ class _Answer(msgspec.Struct, frozen=True):
 
 
 def check_external(authorities: Sequence[ExternalCA]) -> None:
-    """Raises Refused."""
+    """Raise Refused unless all external CAs use CFSSL's protocol over HTTPS."""
     for each in authorities:
         if each.Protocol not in {"", CFSSL}:
             raise Refused(f"external CA protocol {each.Protocol} isn't known: only {CFSSL} is")
@@ -73,26 +73,26 @@ def check_external(authorities: Sequence[ExternalCA]) -> None:
             raise Refused(f"external CA {each.URL}: invalid HTTP scheme")
 
 
-def urls_for(cluster: Cluster, root: str) -> list[str]:
-    """Of those that sign for a root."""
-    wanted = ca.normal(root)
+def list_signer_urls(cluster: Cluster, root: str) -> list[str]:
+    """Return the URLs of the external CAs that sign for a root."""
+    wanted = ca.normalize(root)
     return [
         each.URL
         for each in cluster.spec.CAConfig.ExternalCAs or ()
-        if ca.normal(each.CACert or cluster.ca_certificate) == wanted
+        if ca.normalize(each.CACert or cluster.ca_certificate) == wanted
     ]
 
 
 @dataclass(frozen=True, slots=True)
 class ExternalSigner:
-    """`tls`: the manager's own certificate and key, once it has one."""
+    """Calls external CAs. `tls` returns the manager's own certificate, once it has one."""
 
-    tls: Callable[[], TlsFiles | None]
+    tls: Callable[[], NodeTlsFiles | None]
 
     async def sign(
-        self, urls: Sequence[str], root: str, csr: str, identity: Identity, address: str
+        self, urls: Sequence[str], root: str, csr: str, identity: NodeSubject, address: str
     ) -> str:
-        """The first that signs. Raises SigningFailed."""
+        """Return a node's certificate from the first URL that signs it. Raises SigningFailed."""
         hosts = [identity.node_id, ca.ROLES[identity.role], "localhost", "127.0.0.1"]
         names = {"O": identity.cluster_id, "OU": ca.ROLES[identity.role]}
         asked = {
@@ -105,11 +105,11 @@ class ExternalSigner:
             is_right = ca.is_answer(signed.encode(), csr.encode(), identity, root.encode())
             return "" if is_right else "it gave a certificate of another CA or for another node"
 
-        return await self._first(urls, root, asked, refusal)
+        return await self._try_urls(urls, root, asked, refusal)
 
     async def cross_sign(self, urls: Sequence[str], root: str, other: ca.KeyPair) -> str:
-        """Another root as an intermediate of the one that is there. Raises SigningFailed."""
-        csr, common_name, constraints = ca.root_request(other)
+        """Have another root signed as an intermediate of `root`. Raises SigningFailed."""
+        csr, common_name, constraints = ca.make_root_request(other)
         extension = {"id": ca.BASIC_CONSTRAINTS, "critical": True, "value": constraints.hex()}
         asked = {
             "certificate_request": csr.decode(),
@@ -122,12 +122,14 @@ class ExternalSigner:
             is_right = ca.is_authority(signed.encode(), other.certificate)
             return "" if is_right else f"its profile {CROSS_PROFILE!r} doesn't sign CAs"
 
-        return await self._first(urls, root, asked, refusal)
+        return await self._try_urls(urls, root, asked, refusal)
 
-    async def _first(
+    async def _try_urls(
         self, urls: Sequence[str], root: str, asked: object, refusal: Callable[[str], str]
     ) -> str:
-        """The first answer that isn't refused. Raises SigningFailed."""
+        """Return the first certificate against which `refusal` has nothing. Raises
+        SigningFailed.
+        """
         failure = SigningFailed("", "no URL is known")
         for url in urls:
             try:
@@ -142,10 +144,10 @@ class ExternalSigner:
         raise failure
 
     async def check(self, urls: Sequence[str], root: str, which: str) -> None:
-        """That one of them answers. Raises NoExternalCA."""
+        """Raise NoExternalCA unless one of the URLs answers."""
         for url in urls:
             try:
-                async with self._session(root) as session, session.get(url) as response:
+                async with self._open_session(root) as session, session.get(url) as response:
                     await response.read()
             except (TimeoutError, aiohttp.ClientError, OSError, ValueError) as error:
                 log.warning(fields("external CA", url=url, reason=reason_of(error)))
@@ -153,17 +155,17 @@ class ExternalSigner:
                 return
         raise NoExternalCA(which)
 
-    async def root_of(self, url: str) -> str:
-        """The CA's own certificate, as the server tells it to whom trusts its TLS."""
+    async def fetch_root(self, url: str) -> str:
+        """Ask the CA's server for its own certificate, trusting the machine's roots."""
         if not url.endswith(SIGN):
             raise InvalidArgument(f"external CA {url}: name its certificate: cacert=FILE")
         answer = await self._ask(url.removesuffix(SIGN) + INFO, "", {"label": ""})
-        return ca.normal(answer)
+        return ca.normalize(answer)
 
     async def _ask(self, url: str, root: str, asked: object) -> str:
         try:
             async with (
-                self._session(root) as session,
+                self._open_session(root) as session,
                 session.post(url, data=msgspec.json.encode(asked)) as response,
             ):
                 body = await response.content.read(MOST_BYTES)
@@ -179,14 +181,14 @@ class ExternalSigner:
             raise SigningFailed(url, why)
         return answer.result.certificate
 
-    def _session(self, root: str) -> aiohttp.ClientSession:
+    def _open_session(self, root: str) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(ssl=self._context(root)),
+            connector=aiohttp.TCPConnector(ssl=self._make_context(root)),
             timeout=aiohttp.ClientTimeout(total=ANSWER_S),
             headers={"Content-Type": "application/json"},
         )
 
-    def _context(self, root: str) -> ssl.SSLContext:
+    def _make_context(self, root: str) -> ssl.SSLContext:
         context = client_context()
         if root:
             context.load_verify_locations(cadata=root)

@@ -9,31 +9,31 @@ from contextlib import suppress
 
 from sampan.errors import SampanError
 from sampan.lib.clock import NANOS, Clock
-from sampan.swarm.agent.link import Link
+from sampan.swarm.agent.link import ManagerLink
 from sampan.swarm.model import Task
 
 PATIENCE_S = 5.0
 ON_THE_WAY_NS = NANOS // 5  # connections that were begun before, until the program has taken them
 
 
-class Farewells:
-    """Told of each session while it lasts."""
+class StopBarrier:
+    """Delays the stop of tasks until no node routes requests to them."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._session: tuple[Link, str] | None = None
+        self._session: tuple[ManagerLink, str] | None = None
         self._lock = asyncio.Lock()
         self._asked = 0  # questions so far
         self._revision = 0  # that the next one is for
 
-    def meet(self, link: Link, session: str) -> None:
+    def begin_session(self, link: ManagerLink, session: str) -> None:
         self._session = (link, session)
 
-    def part(self) -> None:
+    def end_session(self) -> None:
         self._session = None
 
-    async def bid(self, task: Task) -> None:
-        """Returns when the task may stop."""
+    async def wait_for_withdrawal(self, task: Task) -> None:
+        """Wait until no node routes to the task, at most PATIENCE_S and a moment."""
         if self._session is None or not task.service_id or not task.networks:
             return
         with suppress(SampanError, TimeoutError):

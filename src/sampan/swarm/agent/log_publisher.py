@@ -14,7 +14,7 @@ from contextlib import aclosing
 from sampan.errors import NotFound, SampanError
 from sampan.lib.log import fields
 from sampan.swarm.agent.executor import Executor
-from sampan.swarm.agent.link import Link
+from sampan.swarm.agent.link import ManagerLink
 from sampan.swarm.agent.worker import Worker
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.log_order import merge_by_time
@@ -29,10 +29,10 @@ QUEUED = 4  # batches
 Batches = asyncio.Queue[Sequence[LogLine] | str | None]
 
 
-class LogSending:
-    """Of one session."""
+class LogPublisher:
+    """Serves the log subscriptions of one session."""
 
-    def __init__(self, executor: Executor, worker: Worker, link: Link, session: str) -> None:
+    def __init__(self, executor: Executor, worker: Worker, link: ManagerLink, session: str) -> None:
         self._executor = executor
         self._worker = worker
         self._link = link
@@ -65,7 +65,7 @@ class LogSending:
             await cancel_all(readers)
 
     async def _read(self, tasks: Sequence[Task], wanted: LogsWanted, lines: Batches) -> None:
-        """Lines, errors as text, None at the end."""
+        """Queue the tasks' lines merged by time, errors as text, and None at the end."""
         logs = [self._read_task(task, wanted, lines) for task in tasks]
         async with aclosing(merge_by_time(logs)) as merged:
             async for batch in merged:
@@ -89,6 +89,7 @@ class LogSending:
             await lines.put(f"logs of task {task.id} can't be read")
 
     async def _forward(self, subscription: str, lines: Batches, readers: int) -> None:
+        """Send queued batches to the manager until all readers end or nobody listens."""
         if not readers:  # none of the tasks is here
             await self._link.logs(self._session, LogLines(subscription=subscription, ended=True))
         while readers:

@@ -7,13 +7,17 @@ are told as plain updates only where dockerd does.
 
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Config, Network, Node, Object, Secret, Service
-from sampan.swarm.store.interface import Action, Event
+from sampan.swarm.store.interface import StoreAction, StoreEvent
 
-_ACTIONS = {Action.CREATED: "create", Action.UPDATED: "update", Action.REMOVED: "remove"}
+_ACTIONS = {
+    StoreAction.CREATED: "create",
+    StoreAction.UPDATED: "update",
+    StoreAction.REMOVED: "remove",
+}
 
 
 @dataclass(frozen=True, slots=True)
-class Happening:
+class ClientEvent:
     type: str
     action: str
     actor_id: str
@@ -21,30 +25,30 @@ class Happening:
     time_ns: int
 
 
-def happening(event: Event) -> Happening | None:
-    """None for what clients aren't told."""
+def make_client_event(event: StoreEvent) -> ClientEvent | None:
+    """Convert a change in the store to an event of `docker events`; None if it has none."""
     item = event.item
     if not isinstance(item, Config | Network | Node | Secret | Service):
         return None
-    attributes = {"name": _name(item)}
+    attributes = {"name": _get_name(item)}
     if isinstance(item, Network):
         attributes["type"] = item.driver
-    if event.action is Action.UPDATED and event.old is not None:
-        changes = _changes(item, event.old)
+    if event.action is StoreAction.UPDATED and event.old is not None:
+        changes = _describe_changes(item, event.old)
         if isinstance(item, Node) and not changes and item.spec == getattr(event.old, "spec", None):
             return None
         attributes |= changes
-    time_ns = item.updated_ns if event.action is not Action.REMOVED else 0
-    return Happening(item.KIND, _ACTIONS[event.action], item.id, attributes, time_ns)
+    time_ns = item.updated_ns if event.action is not StoreAction.REMOVED else 0
+    return ClientEvent(item.KIND, _ACTIONS[event.action], item.id, attributes, time_ns)
 
 
-def _name(item: Object) -> str:
+def _get_name(item: Object) -> str:
     if isinstance(item, Node):
         return item.spec.Name or item.description.hostname
     return item.unique_name or ""
 
 
-def _changes(item: Object, old: Object) -> dict[str, str]:
+def _describe_changes(item: Object, old: Object) -> dict[str, str]:
     pairs: dict[str, tuple[str, str]] = {}
     if isinstance(item, Node) and isinstance(old, Node):
         pairs = {
@@ -54,8 +58,8 @@ def _changes(item: Object, old: Object) -> dict[str, str]:
         }
     if isinstance(item, Service) and isinstance(old, Service):
         pairs = {
-            "image": (_image(old), _image(item)),
-            "replicas": (_replicas(old), _replicas(item)),
+            "image": (_get_image(old), _get_image(item)),
+            "replicas": (_get_replicas(old), _get_replicas(item)),
             "updatestate": (old.update_state, item.update_state),
         }
     found: dict[str, str] = {}
@@ -65,11 +69,11 @@ def _changes(item: Object, old: Object) -> dict[str, str]:
     return {key: value for key, value in found.items() if value}
 
 
-def _image(service: Service) -> str:
+def _get_image(service: Service) -> str:
     container = service.spec.TaskTemplate.ContainerSpec
     return container.Image if container is not None else ""
 
 
-def _replicas(service: Service) -> str:
+def _get_replicas(service: Service) -> str:
     replicated = service.spec.Mode.Replicated
     return "" if replicated is None else str(replicated.Replicas)

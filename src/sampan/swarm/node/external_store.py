@@ -13,30 +13,34 @@ from sampan.lib.dataclass import replace
 from sampan.lib.log import fields
 from sampan.swarm.etcd.client import EtcdSilent
 from sampan.swarm.etcd.election import Election
-from sampan.swarm.etcd.external import ExternalEtcd, NoForce, Ownership
-from sampan.swarm.etcd.upkeep import Upkeep
-from sampan.swarm.membership.files import State
+from sampan.swarm.etcd.external import ExternalEtcd, NoForce, PrefixOwnership
+from sampan.swarm.etcd.quota import Upkeep
+from sampan.swarm.membership.files import MemberState
+from sampan.swarm.store.encryption import ObjectCipher
 from sampan.swarm.store.etcd import EtcdStore
-from sampan.swarm.store.sealing import Sealer
 
 log = logging.getLogger(__name__)
 
 AGAIN_S = 0.3
 
 
-class Outside:
-    """`members`: a client for each endpoint. The owner closes them, and `client`."""
+class ExternalStore:
+    """A manager's access to an external etcd. The caller closes `client` and `members`, which has a
+    client for each endpoint.
+    """
 
-    def __init__(self, etcd: ExternalEtcd, state: State) -> None:
+    def __init__(self, etcd: ExternalEtcd, state: MemberState) -> None:
         self.client = etcd.client()
         self.members = [replace(etcd, endpoints=(one,)).client() for one in etcd.endpoints]
         self.election = Election(self.client, state.node_id, etcd.prefix)
         self._etcd = etcd
         self._state = state
-        self._ownership = Ownership(self.client, etcd.prefix)
+        self._ownership = PrefixOwnership(self.client, etcd.prefix)
 
     async def settle(self, *, founds: bool) -> None:
-        """When etcd answers. Raises PrefixInUse, NotThisSwarm, EtcdRefused."""
+        """Claim the prefix (`founds`) or check its owner, waiting until etcd answers. Raises
+        PrefixInUse, NotThisSwarm, EtcdRefused.
+        """
         step = self._ownership.claim if founds else self._ownership.check
         while True:
             try:
@@ -46,7 +50,7 @@ class Outside:
                 log.warning(fields("external etcd not there yet", reason=error.message))
                 await asyncio.sleep(AGAIN_S)
 
-    def store(self, sealer: Sealer) -> AbstractAsyncContextManager[EtcdStore]:
+    def store(self, sealer: ObjectCipher) -> AbstractAsyncContextManager[EtcdStore]:
         return EtcdStore.opened(
             self.client, sealer, self._state.node_id, self._etcd.prefix, own_member=False
         )
@@ -55,24 +59,24 @@ class Outside:
         return Upkeep(self.members, self._etcd.prefix)
 
     async def erase(self) -> None:
-        """Raises EtcdSilent, EtcdRefused."""
+        """Delete all of the swarm's keys. Raises EtcdSilent, EtcdRefused."""
         await self._ownership.erase(self._state.cluster_id)
 
 
 async def check_init(etcd: ExternalEtcd | None, *, force_new_cluster: bool) -> None:
-    """Before anything is begun. Raises NoForce, PrefixInUse, EtcdSilent, EtcdRefused."""
+    """Check that a swarm may be created. Raises NoForce, PrefixInUse, EtcdSilent, EtcdRefused."""
     if etcd is None:
         return
     if force_new_cluster:
         raise NoForce
     client = etcd.client()
     try:
-        await _free(Ownership(client, etcd.prefix), len(etcd.endpoints))
+        await _check_free(PrefixOwnership(client, etcd.prefix), len(etcd.endpoints))
     finally:
         await client.close()
 
 
-async def _free(ownership: Ownership, endpoints: int) -> None:
+async def _check_free(ownership: PrefixOwnership, endpoints: int) -> None:
     """Ask each endpoint once, until one answers."""
     for left in reversed(range(endpoints)):
         try:

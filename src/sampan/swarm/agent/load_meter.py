@@ -1,4 +1,4 @@
-"""How busy this node's tasks are: told of those whose service scales by itself.
+"""Measures the load of this node's tasks whose services scale automatically.
 
 The processor time of 15 seconds, in percent of the task's limit, or of one processor without one,
 and the connections a second that it accepted in them. Both are part of the task's status, so they
@@ -14,7 +14,7 @@ import msgspec
 from sampan.errors import SampanError
 from sampan.lib.clock import NANOS, Clock
 from sampan.lib.log import fields
-from sampan.swarm.agent.executor import Used
+from sampan.swarm.agent.executor import TaskUsage
 from sampan.swarm.agent.reports import Reports
 from sampan.swarm.agent.task_manager import TaskManager
 from sampan.swarm.model import Task
@@ -26,8 +26,8 @@ PERIOD_NS = 15 * NANOS
 STEP = 5
 
 
-class Metering:
-    """`run` until it is cancelled. `managers`: of all tasks of this node."""
+class LoadMeter:
+    """Reports the load of metered tasks periodically. `managers` lists all tasks of the node."""
 
     def __init__(
         self, managers: Callable[[], Iterable[TaskManager]], reports: Reports, clock: Clock
@@ -35,7 +35,7 @@ class Metering:
         self._managers = managers
         self._reports = reports
         self._clock = clock
-        self._before: dict[str, tuple[int, Used]] = {}  # by task: when, and what it had used
+        self._before: dict[str, tuple[int, TaskUsage]] = {}  # by task: when, and what it had used
 
     async def run(self) -> None:
         while True:
@@ -55,7 +55,7 @@ class Metering:
                     log.exception(fields("task.metering_broke", task=manager.task.id))
 
     async def _measure(self, manager: TaskManager) -> None:
-        used, now_ns = await manager.used(), self._clock.now_ns()
+        used, now_ns = await manager.measure_usage(), self._clock.now_ns()
         task = manager.task
         before = self._before.get(task.id)
         self._before[task.id] = now_ns, used
@@ -63,8 +63,8 @@ class Metering:
             return
         passed_ns, earlier = now_ns - before[0], before[1]
         known = manager.status
-        cpu = percent(used.cpu_ns - earlier.cpu_ns, passed_ns, task)
-        requests = per_second(used.connections - earlier.connections, passed_ns)
+        cpu = compute_cpu_percent(used.cpu_ns - earlier.cpu_ns, passed_ns, task)
+        requests = compute_rate(used.connections - earlier.connections, passed_ns)
         if _has_moved(known.cpu, cpu, STEP) or _has_moved(known.requests, requests, requests / 10):
             manager.status = msgspec.structs.replace(known, cpu=cpu, requests=requests)
             self._reports.add(task.id, manager.status)
@@ -78,11 +78,12 @@ def _is_metered(manager: TaskManager) -> bool:
     return manager.task.metered and manager.status.state == TaskState.RUNNING
 
 
-def percent(used_ns: int, passed_ns: int, task: Task) -> int:
+def compute_cpu_percent(used_ns: int, passed_ns: int, task: Task) -> int:
+    """Return processor time as a percentage of the task's limit, or of one processor."""
     limits = task.spec.Resources.Limits if task.spec.Resources else None
     allowed = (limits.NanoCPUs if limits else 0) or NANOS
     return max(0, round(100 * used_ns * NANOS / (passed_ns * allowed)))
 
 
-def per_second(count: int, passed_ns: int) -> int:
+def compute_rate(count: int, passed_ns: int) -> int:
     return max(0, round(count * NANOS / passed_ns))

@@ -13,8 +13,8 @@ from sampan.swarm.membership.documents import DEPARTURE
 from sampan.swarm.model import Node
 from sampan.swarm.node.identity import NodeIdentity
 from sampan.swarm.node.manager import ManagerRole
-from sampan.swarm.peer.client import ManagerCaller, Managers, PeerClient
-from sampan.swarm.peer.credentials import Credentials
+from sampan.swarm.peer.client import KnownManagers, ManagerCaller, PeerClient
+from sampan.swarm.peer.credentials import NodeCredentials
 from sampan.swarm.store.interface import Store, Update
 
 log = logging.getLogger(__name__)
@@ -49,8 +49,8 @@ async def announce_departure(identity: NodeIdentity) -> None:
     if identity.keyring is None or not others:  # it hasn't joined yet, or is locked
         return
     try:
-        client = PeerClient(Credentials(identity.files.tls).client)
+        client = PeerClient(NodeCredentials(identity.files.tls).client)
         async with aclosing(client), asyncio.timeout(DEPARTURE.timeout_s):
-            await ManagerCaller(client, Managers(others)).ask(DEPARTURE, None)
+            await ManagerCaller(client, KnownManagers(others)).ask(DEPARTURE, None)
     except (SampanError, OSError) as error:  # TimeoutError and ssl.SSLError are OSErrors
         log.info(fields("departure not announced", reason=error))

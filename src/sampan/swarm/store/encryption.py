@@ -33,16 +33,16 @@ class Unreadable(DataLoss):
         super().__init__(f"the swarm's record {key} can't be decrypted with this manager's keys")
 
 
-def new_data_key() -> bytes:
+def generate_data_key() -> bytes:
     return secrets.token_bytes(KEY_BYTES)
 
 
-class Sealer:
-    """The last of `keys` encrypts; all decrypt."""
+class ObjectCipher:
+    """Encrypts objects with the last of `keys`, and decrypts them with any."""
 
     def __init__(self, keys: Sequence[bytes]) -> None:
-        self._ciphers = {_id_of(key): AESGCM(key) for key in keys}
-        self._current = _id_of(keys[-1])
+        self._ciphers = {_derive_key_id(key): AESGCM(key) for key in keys}
+        self._current = _derive_key_id(keys[-1])
 
     def seal(self, key: str, item: Object) -> bytes:
         plain = msgspec.json.encode(msgspec.structs.replace(item, version=0))
@@ -51,7 +51,7 @@ class Sealer:
         return _FORMAT + self._current + nonce + sealed
 
     def open(self, key: str, kind: str, value: bytes, version: int) -> Object:
-        """Raises Unreadable."""
+        """Decrypt and decode the value of an etcd key. Raises Unreadable."""
         cipher = self._ciphers.get(value[1 : 1 + _ID_BYTES])
         if value[:1] != _FORMAT or cipher is None:
             raise Unreadable(key)
@@ -63,5 +63,5 @@ class Sealer:
         return msgspec.structs.replace(item, version=version)
 
 
-def _id_of(key: bytes) -> bytes:
+def _derive_key_id(key: bytes) -> bytes:
     return hashlib.sha256(key).digest()[:_ID_BYTES]

@@ -22,7 +22,7 @@ from sampan.errors import SampanError
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.units import binary_size
-from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdRefused, encoded, range_end
+from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdRefused, encode_base64, find_range_end
 
 log = logging.getLogger(__name__)
 
@@ -33,14 +33,18 @@ QUOTA_METRIC = "etcd_server_quota_backend_bytes"
 FULL, SCARCE, EARLY = 0.9, 0.75, 0.5  # of the quota
 DEFRAGMENTING_S = 300.0
 _COMPACTED = 11  # gRPC: out of range
-_WHOLE: Answer = {"key": encoded(b"\0"), "range_end": encoded(b"\0"), "count_only": True}
+_WHOLE: Answer = {
+    "key": encode_base64(b"\0"),
+    "range_end": encode_base64(b"\0"),
+    "count_only": True,
+}
 
 
 @dataclass(frozen=True, slots=True)
-class Room:
-    """Of one member. `used_bytes` is what compacting leaves, as of the last write but one: without
-    changes it stays too high. The file, `size_bytes`, is what counts for the quota, and shrinks
-    by defragmenting only."""
+class EtcdSpace:
+    """The space of one member. `used_bytes` is what compacting leaves, and lags by one write. The
+    file's `size_bytes` counts for the quota and shrinks only by defragmenting.
+    """
 
     member: str
     revision: int
@@ -58,8 +62,9 @@ class Room:
 
 
 class Upkeep:
-    """`clients`: one for each member that is reached, all closed by their owner. `prefix`: of the
-    swarm's keys in an etcd outside, "" for the managers' own."""
+    """Keeps etcd below its quota. `clients` has one client for each member; the caller closes them.
+    `prefix` is the swarm's prefix in an external etcd, "" for the managers' own.
+    """
 
     def __init__(
         self,
@@ -76,7 +81,7 @@ class Upkeep:
         self._defragmented: dict[str, int] = {}  # member, at which revision: nothing to gain there
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Call `look` periodically, until cancelled."""
         while True:
             try:
                 alarmed = await self.look()
@@ -86,37 +91,41 @@ class Upkeep:
             await asyncio.sleep(ALARMED_S if alarmed else PERIOD_S)
 
     async def look(self) -> bool:
-        """Whether there is an alarm still. Raises EtcdSilent, EtcdRefused."""
-        found = [(client, room) for client in self._clients if (room := await _room(client))]
+        """Compact, warn or end an alarm as needed; return whether an alarm remains. Raises
+        EtcdSilent, EtcdRefused.
+        """
+        found = [
+            (client, room) for client in self._clients if (room := await _measure_space(client))
+        ]
         if not found:
             return False
         self._first = found[0][0]
         fullest = max((room for _, room in found), key=lambda room: room.used)
-        alarms = await self._alarms()
+        alarms = await self._list_alarms()
         if alarms:
-            self._warn(await self._end(alarms, fullest.revision))
+            self._warn(await self._end_alarms(alarms, fullest.revision))
             return bool(self.warnings)
         if self._prefix:
             self._warn(await self._compact_in_time(fullest))
         else:
-            self._warn(_filling(fullest) if fullest.used > SCARCE else "")
+            self._warn(_warn_filling(fullest) if fullest.used > SCARCE else "")
         return False
 
     def _warn(self, text: str) -> None:
-        """Each once in the log; for `docker info` as dockerd has them."""
+        """Set the warning for `docker info`, and log it if it is new."""
         found = (f"WARNING: {text}",) if text else ()
         if text and found != self.warnings:
             log.warning(fields("store short of room", reason=text))
         self.warnings = found
 
-    async def _alarms(self) -> list[Answer]:
+    async def _list_alarms(self) -> list[Answer]:
         answer = await self._first.call("/v3/maintenance/alarm", {"action": "GET"})
         return [alarm for alarm in answer.get("alarms", []) if alarm.get("alarm") == "NOSPACE"]
 
     # --- while all is well
 
-    async def _compact_in_time(self, room: Room) -> str:
-        """Returns what is to be said."""
+    async def _compact_in_time(self, room: EtcdSpace) -> str:
+        """Compact an external etcd's old revisions where that is safe; return a warning or ""."""
         now = self._clock()
         self._seen.append((now, room.revision))
         shared = await self._is_shared()
@@ -127,15 +136,15 @@ class Upkeep:
         if not shared or room.used > SCARCE:
             if old:
                 await self._compact(old[-1])
-            return _filling(room) if room.used > SCARCE else ""
-        return _never_compacted(room) if room.used > EARLY else ""
+            return _warn_filling(room) if room.used > SCARCE else ""
+        return _warn_never_compacted(room) if room.used > EARLY else ""
 
     async def _is_shared(self) -> bool:
-        """Whether others have keys there, too. Who may not look must expect so."""
+        """Return whether others have keys in this etcd; true if this user may not look."""
         own = {
             **_WHOLE,
-            "key": encoded(self._prefix),
-            "range_end": encoded(range_end(self._prefix)),
+            "key": encode_base64(self._prefix),
+            "range_end": encode_base64(find_range_end(self._prefix)),
         }
         try:
             counts = [await self._first.call("/v3/kv/range", body) for body in (_WHOLE, own)]
@@ -152,23 +161,23 @@ class Upkeep:
 
     # --- the way out of the alarm
 
-    async def _end(self, alarms: Sequence[Answer], revision: int) -> str:
-        """Nobody can write: history is worth less than that. Returns why an alarm stays."""
+    async def _end_alarms(self, alarms: Sequence[Answer], revision: int) -> str:
+        """Compact all history, defragment and disarm; return why an alarm stays, or ""."""
         body: Answer = {"revision": str(revision), "physical": True}
         with suppress(EtcdRefused):  # compacted already
             await self._first.call("/v3/kv/compaction", body, timeout_s=DEFRAGMENTING_S)
         reached = set()
         for client in self._clients:  # one after the other: a member is silent meanwhile
-            room = await _room(client)
+            room = await _measure_space(client)
             if room is not None and not room.fits and self._may_shrink(room):
                 try:
                     await client.call("/v3/maintenance/defragment", timeout_s=DEFRAGMENTING_S)
                 except SampanError as error:  # etcd lets only its administrators
-                    return _not_allowed(room, error)
+                    return _warn_not_allowed(room, error)
                 self._defragmented[room.member] = room.revision
-                room = await _room(client)
+                room = await _measure_space(client)
             if room is not None and not room.fits:
-                return _full(room)
+                return _warn_full(room)
             if room is not None:
                 reached.add(room.member)
         for alarm in alarms:
@@ -178,19 +187,19 @@ class Upkeep:
                 log.info(fields("store has room again", member=alarm["memberID"]))
         return ""
 
-    def _may_shrink(self, room: Room) -> bool:
+    def _may_shrink(self, room: EtcdSpace) -> bool:
         return room.used < FULL or self._defragmented.get(room.member) != room.revision
 
 
-async def _room(client: EtcdClient) -> Room | None:
-    """None: the member is silent."""
+async def _measure_space(client: EtcdClient) -> EtcdSpace | None:
+    """Return a member's space, or None if it doesn't answer."""
     try:
         answer = await client.call("/v3/maintenance/status", timeout_s=2)
     except SampanError:
         return None
-    quota = int(answer.get("dbSizeQuota", 0)) or await client.metric(QUOTA_METRIC)
+    quota = int(answer.get("dbSizeQuota", 0)) or await client.read_metric(QUOTA_METRIC)
     size = int(answer.get("dbSize", 0))
-    return Room(
+    return EtcdSpace(
         member=answer["header"]["member_id"],
         revision=int(answer["header"].get("revision", 0)),
         size_bytes=size,
@@ -199,18 +208,18 @@ async def _room(client: EtcdClient) -> Room | None:
     )
 
 
-def _share(room: Room) -> str:
+def _format_share(room: EtcdSpace) -> str:
     return f"{binary_size(room.used_bytes)} of {binary_size(room.quota_bytes)}"
 
 
-def _full(room: Room) -> str:
+def _warn_full(room: EtcdSpace) -> str:
     return (
-        f"The swarm's store is full ({_share(room)}) and takes no changes but removals: remove "
-        "services, configs or secrets, or raise etcd's --quota-backend-bytes"
+        f"The swarm's store is full ({_format_share(room)}) and takes no changes but removals: "
+        "remove services, configs or secrets, or raise etcd's --quota-backend-bytes"
     )
 
 
-def _not_allowed(room: Room, error: SampanError) -> str:
+def _warn_not_allowed(room: EtcdSpace, error: SampanError) -> str:
     return (
         f"The swarm's etcd is full ({binary_size(room.size_bytes)}) and takes no changes but "
         "removals. It has been compacted; `etcdctl defrag` and `etcdctl alarm disarm` are its "
@@ -218,12 +227,12 @@ def _not_allowed(room: Room, error: SampanError) -> str:
     )
 
 
-def _filling(room: Room) -> str:
-    return f"The swarm's store is filling up: {_share(room)} are used"
+def _warn_filling(room: EtcdSpace) -> str:
+    return f"The swarm's store is filling up: {_format_share(room)} are used"
 
 
-def _never_compacted(room: Room) -> str:
+def _warn_never_compacted(room: EtcdSpace) -> str:
     return (
-        f"The external etcd of the swarm is filling up ({_share(room)}), and others use it as "
-        "well: have it compacted (--auto-compaction-retention)"
+        f"The external etcd of the swarm is filling up ({_format_share(room)}), and others use it "
+        "as well: have it compacted (--auto-compaction-retention)"
     )

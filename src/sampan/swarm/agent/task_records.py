@@ -1,4 +1,4 @@
-"""The tasks of this node as it remembers them itself: what it goes on from without a manager.
+"""The agent's own records of its tasks, from which it resumes without a manager.
 
 Written when a task is assigned or its desired state changes, when it runs, and when it ended: a
 daemon that starts again takes up containers that run, and no end is forgotten that a manager
@@ -19,13 +19,13 @@ from sampan.swarm.model import Task, TaskStatus
 
 
 class TaskRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """`task` as a manager sent it last, `status` as this node knows it."""
+    """A task as a manager sent it last, with its status as this node knows it."""
 
     task: Task
     status: TaskStatus
 
 
-class Documents(Protocol):
+class TaskDocuments(Protocol):
     """Durable bodies by key; each call blocks until the disk has it."""
 
     def put(self, key: str, body: bytes, /) -> object: ...
@@ -46,7 +46,6 @@ class TaskFolder:
         write_atomic(self._folder / f"{key}.json", body)
 
     def remove(self, key: str) -> None:
-        """Idempotent."""
         (self._folder / f"{key}.json").unlink(missing_ok=True)
 
     def all(self) -> list[tuple[str, bytes]]:
@@ -54,7 +53,7 @@ class TaskFolder:
 
 
 class TaskRecords:
-    def __init__(self, documents: Documents, workers: Workers) -> None:
+    def __init__(self, documents: TaskDocuments, workers: Workers) -> None:
         self._documents = documents
         self._workers = workers
 

@@ -17,7 +17,7 @@ from sampan.swarm.agent.templates import MARK, Expander
 from sampan.swarm.control.refusals import Refused
 from sampan.swarm.model import Node, Task, Volume
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.tables import Tables, place_of
+from sampan.swarm.store.tables import Tables, get_place
 from sampan.wire.containers import Mount
 from sampan.wire.services import ServiceSpec, TaskSpec
 from sampan.wire.swarm import NodeSpec
@@ -30,56 +30,66 @@ _NOWHERE = Node(id="", spec=NodeSpec())
 
 
 @dataclass(frozen=True, slots=True)
-class Whereabouts:
-    """`node_id` "": nowhere yet. `mark`: a copy there that has to become the volume first, for the
-    one that can't be reached. `why`: it can't be had now."""
+class VolumeLocation:
+    """The node that has a volume; "" if none yet. `mark` names a copy there that must replace the
+    unreachable volume. `why` says why the volume can't be had now.
+    """
 
     node_id: str = ""
     mark: str = ""
     why: str = ""
 
 
-def move_of(mount: Mount) -> str:
-    """ "" for a mount whose volume stays."""
+def get_move_mode(mount: Mount) -> str:
+    """Return the mount's option `move`, or "" if its volume stays on its node."""
     driver = mount.VolumeOptions.DriverConfig if mount.VolumeOptions is not None else None
     return ((driver.Options if driver is not None else None) or {}).get(MOVE, "")
 
 
-def without_move(mount: Mount) -> Mount:
-    """As the engine takes it: a plain volume."""
+def strip_move(mount: Mount) -> Mount:
+    """Return the mount without the option `move`, as the engine takes it."""
     volume = mount.VolumeOptions
-    if not move_of(mount) or volume is None or volume.DriverConfig is None:
+    if not get_move_mode(mount) or volume is None or volume.DriverConfig is None:
         return mount
     options = {k: v for k, v in (volume.DriverConfig.Options or {}).items() if k != MOVE}
     driver = replace(volume.DriverConfig, Options=options or None)
     return replace(mount, VolumeOptions=replace(volume, DriverConfig=driver))
 
 
-def _moving(spec: TaskSpec) -> Iterator[Mount]:
+def _list_moving_mounts(spec: TaskSpec) -> Iterator[Mount]:
     container = spec.ContainerSpec
-    return (each for each in (container.Mounts or ()) if move_of(each)) if container else iter(())
+    return (
+        (each for each in (container.Mounts or ()) if get_move_mode(each))
+        if container
+        else iter(())
+    )
 
 
-def has_moving(spec: TaskSpec) -> bool:
-    return next(_moving(spec), None) is not None
+def has_moving_volumes(spec: TaskSpec) -> bool:
+    return next(_list_moving_mounts(spec), None) is not None
 
 
-def moving_volumes(task: Task) -> dict[str, str]:
-    """Names, with `yes` or `force`."""
-    if not has_moving(task.spec):
+def map_moving_volumes(task: Task) -> dict[str, str]:
+    """Return the mode, `yes` or `force`, of each of the task's moving volumes by name."""
+    if not has_moving_volumes(task.spec):
         return {}
     expander = Expander(task, _NOWHERE)
-    return {expander.expand(each.Source, "mounts"): move_of(each) for each in _moving(task.spec)}
+    return {
+        expander.expand(each.Source, "mounts"): get_move_mode(each)
+        for each in _list_moving_mounts(task.spec)
+    }
 
 
-def check_moving(spec: ServiceSpec) -> None:
-    """Raises Refused."""
+def check_moving_volumes(spec: ServiceSpec) -> None:
+    """Raise Refused if the service has a moving volume that can't move."""
     replicated = spec.Mode.Replicated
-    for mount in _moving(spec.TaskTemplate):
+    for mount in _list_moving_mounts(spec.TaskTemplate):
         driver = mount.VolumeOptions.DriverConfig if mount.VolumeOptions else None
         where = f"ContainerSpec: volume {mount.Source or mount.Target} can't move with its task: "
-        if move_of(mount) not in {YES, FORCE}:
-            raise Refused(where + f"volume-opt=move is {YES} or {FORCE}, not {move_of(mount)!r}")
+        if get_move_mode(mount) not in {YES, FORCE}:
+            raise Refused(
+                where + f"volume-opt=move is {YES} or {FORCE}, not {get_move_mode(mount)!r}"
+            )
         if (mount.Type or "volume") != "volume" or not mount.Source:
             raise Refused(where + "it needs a name (source=...)")
         if driver is not None and (
@@ -99,17 +109,17 @@ def check_moving(spec: ServiceSpec) -> None:
             raise Refused(where + "update order start-first would have two tasks write to it")
 
 
-def whereabouts(tables: Tables, task: Task, name: str, mode: str) -> Whereabouts:
-    """For a task that needs it."""
+def locate_volume(tables: Tables, task: Task, name: str, mode: str) -> VolumeLocation:
+    """Return the node from which the task can get the volume, or the reason why it can't."""
     volume = tables.find_named(Volume, name)
-    home = volume.node_id if volume is not None else _last_place(tables, task, name)
+    home = volume.node_id if volume is not None else _find_last_node(tables, task, name)
     node = tables.find(Node, home) if home else None
     if not home or (node is not None and node.status.state != NodeState.DOWN):
-        return Whereabouts(home)
-    gone = f"volume {name} is on node {label(node) if node else home}, which "
+        return VolumeLocation(home)
+    gone = f"volume {name} is on node {get_node_name(node) if node else home}, which "
     gone += "is down" if node else "isn't in the swarm any more"
     if mode != FORCE:
-        return Whereabouts(home, why=gone)
+        return VolumeLocation(home, why=gone)
     copies = volume.copies if volume is not None else {}
     there = {
         each: copy
@@ -117,16 +127,16 @@ def whereabouts(tables: Tables, task: Task, name: str, mode: str) -> Whereabouts
         if (held := tables.find(Node, each)) is not None and held.status.state != NodeState.DOWN
     }
     if not there:
-        return Whereabouts(home, why=f"{gone}, and no other node has a copy")
+        return VolumeLocation(home, why=f"{gone}, and no other node has a copy")
     newest = max(there, key=lambda each: there[each].taken_ns)
-    return Whereabouts(newest, mark=there[newest].mark)
+    return VolumeLocation(newest, mark=there[newest].mark)
 
 
-def _last_place(tables: Tables, task: Task, name: str) -> str:
-    """Where the task's predecessors had it, before it began to move or was known."""
+def _find_last_node(tables: Tables, task: Task, name: str) -> str:
+    """Return the node on which the task's latest predecessor used the volume, or ""."""
     before = [
         each
-        for each in tables.tasks_at(place_of(task))
+        for each in tables.tasks_at(get_place(task))
         if each.id != task.id and _has_started(each) and _has_volume(each, name)
     ]
     return max(before, key=lambda each: each.created_ns).node_id if before else ""
@@ -151,10 +161,10 @@ def _has_volume(task: Task, name: str) -> bool:
         return False
 
 
-def label(node: Node) -> str:
+def get_node_name(node: Node) -> str:
     return node.spec.Name or node.description.hostname or node.id
 
 
-def exchange_of(node: Node) -> str:
-    """Where it gives volumes and images to other nodes; "" for one that can't."""
+def get_exchange_address(node: Node) -> str:
+    """Return the address at which the node serves volumes and images; "" if it can't."""
     return node.manager.addr if node.manager is not None else node.exchange_addr

@@ -1,4 +1,4 @@
-"""What nodes report of their tasks, written to the store: many reports in one transaction.
+"""Writes the nodes' reports about their tasks to the store, many in one transaction.
 
 A caller's report is durable when its `write` returns. Reports that are no news are dropped: of
 tasks that are gone or another node's, of states behind what the store has (states only grow). A
@@ -14,9 +14,9 @@ import msgspec
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.clock import NANOS, Clock
 from sampan.lib.dataclass import dataclass, field
-from sampan.swarm.messages import Report
+from sampan.swarm.messages import TaskReport
 from sampan.swarm.model import Task
-from sampan.swarm.states import TaskState, may_become
+from sampan.swarm.states import TaskState, can_become
 from sampan.swarm.store.interface import ObjectMissing, OutOfDate, Store, Update
 
 GATHER_NS = NANOS // 100
@@ -30,14 +30,14 @@ class _Call:
     """One caller's reports."""
 
     node_id: str
-    reports: Sequence[Report]
+    reports: Sequence[TaskReport]
     done: "asyncio.Future[None]" = field(
         default_factory=lambda: asyncio.get_running_loop().create_future()
     )
 
 
 class ReportWriter:
-    """`run` carries out what `write` asks for."""
+    """Collects reports from `write`, and stores them in batches while `run` runs."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
@@ -45,8 +45,8 @@ class ReportWriter:
         self._calls: list[_Call] = []
         self._news = asyncio.Event()
 
-    async def write(self, node_id: str, reports: Sequence[Report]) -> None:
-        """Raises NoQuorum when they can't be made durable."""
+    async def write(self, node_id: str, reports: Sequence[TaskReport]) -> None:
+        """Queue a node's reports and wait until they are durable. Raises NoQuorum."""
         call = _Call(node_id, reports)
         self._calls.append(call)
         self._news.set()
@@ -61,12 +61,12 @@ class ReportWriter:
             try:
                 await self._write_all(calls)
             except SampanError as error:
-                _settle(calls, error)
+                _finish_calls(calls, error)
             except BaseException:
-                _settle(calls, Unavailable("the manager stops"))
+                _finish_calls(calls, Unavailable("the manager stops"))
                 raise
             else:
-                _settle(calls, None)
+                _finish_calls(calls, None)
 
     async def _write_all(self, calls: Iterable[_Call]) -> None:
         # by node as well: a report about another node's task must not displace the true one
@@ -76,19 +76,19 @@ class ReportWriter:
         for start in range(0, len(wanted), size):
             await self._write_batch(wanted[start : start + size])
 
-    async def _write_batch(self, wanted: Sequence[tuple[str, Report]]) -> None:
+    async def _write_batch(self, wanted: Sequence[tuple[str, TaskReport]]) -> None:
         if await self._attempt(wanted, TOGETHER):
             return
         for each in wanted:
             if not await self._attempt([each], ALONE):
                 raise OutOfDate
 
-    async def _attempt(self, wanted: Sequence[tuple[str, Report]], tries: int) -> bool:
+    async def _attempt(self, wanted: Sequence[tuple[str, TaskReport]], tries: int) -> bool:
         for number in range(tries):
             changes = [
                 Update(changed)
                 for node_id, report in wanted
-                if (changed := self._changed(node_id, report)) is not None
+                if (changed := self._apply_report(node_id, report)) is not None
             ]
             try:
                 await self._store.apply(*changes)
@@ -98,19 +98,19 @@ class ReportWriter:
                 return True
         return False
 
-    def _changed(self, node_id: str, report: Report) -> Task | None:
-        """None when it is no news."""
+    def _apply_report(self, node_id: str, report: TaskReport) -> Task | None:
+        """Return the task with the reported status; None if the report is stale or not allowed."""
         task, status = self._store.tables.find(Task, report.task_id), report.status
         if task is None or task.node_id != node_id or task.status == status:
             return None
-        if not may_become(task.status.state, status.state) or status.state > TaskState.REJECTED:
+        if not can_become(task.status.state, status.state) or status.state > TaskState.REJECTED:
             return None
         if task.status.state == status.state and status.timestamp_ns < task.status.timestamp_ns:
             return None
         return msgspec.structs.replace(task, status=status)
 
 
-def _settle(calls: Iterable[_Call], error: SampanError | None) -> None:
+def _finish_calls(calls: Iterable[_Call], error: SampanError | None) -> None:
     for call in calls:
         if call.done.done():
             continue

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from sampan.swarm.model import Attachment, Network, Task
+from sampan.swarm.model import Network, Task, TaskAttachment
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.memory import MemoryStore
 from simulation.virtual import VirtualClock
@@ -22,7 +22,7 @@ from unit.swarm.agent.fake_node import (
     wish,
 )
 
-PLACE = Attachment(network_id="front", addresses=("10.0.1.5/24",))
+PLACE = TaskAttachment(network_id="front", addresses=("10.0.1.5/24",))
 
 
 class SlowMachine(Machine):

@@ -1,4 +1,4 @@
-"""Until no node leads anybody to a task any more: what a task that shall stop waits for.
+"""Barriers: they tell when no node routes to a task any more, so that the task may stop.
 
 All nodes are told at the same moment that a task has left names, virtual addresses and the mesh,
 but one may need longer than another to carry it out. So the task's node asks its manager, which
@@ -13,7 +13,7 @@ from typing import Protocol
 
 from sampan.errors import SampanError
 from sampan.lib.clock import NANOS, Clock
-from sampan.swarm.dispatcher.sessions import Session
+from sampan.swarm.dispatcher.sessions import NodeSession
 
 PATIENCE_NS = 3 * NANOS
 POLL_NS = NANOS // 50
@@ -25,13 +25,13 @@ class OtherNodes(Protocol):
     async def settle(self, revision: int) -> None: ...
 
 
-class Settling:
-    """`followed`: the revision up to which sessions know what concerns them."""
+class Barriers:
+    """Waits for nodes to apply changes. `followed` returns the last revision that sessions saw."""
 
     def __init__(
         self,
         *,
-        sessions: Callable[[], Iterable[Session]],
+        sessions: Callable[[], Iterable[NodeSession]],
         followed: Callable[[], int],
         others: Callable[[], Sequence[OtherNodes]],
         clock: Clock,
@@ -41,17 +41,17 @@ class Settling:
         self._others = others
         self._clock = clock
 
-    async def everywhere(self, revision: int) -> None:
-        """All nodes have carried out what the store said at this revision, or take too long."""
-        others = [self._there(other, revision) for other in self._others()]
+    async def settle_everywhere(self, revision: int) -> None:
+        """Wait until all nodes have applied this revision, or take too long."""
+        others = [self._ask_manager(other, revision) for other in self._others()]
         await asyncio.gather(self.settle(revision), *others)
 
-    async def _there(self, other: OtherNodes, revision: int) -> None:
+    async def _ask_manager(self, other: OtherNodes, revision: int) -> None:
         with suppress(SampanError):
             await other.settle(revision)
 
     async def settle(self, revision: int) -> None:
-        """The same of this manager's nodes."""
+        """Wait until this manager's nodes have applied this revision, at most PATIENCE_NS."""
         give_up_ns = self._clock.now_ns() + PATIENCE_NS
         while self._followed() < revision:
             if self._clock.now_ns() >= give_up_ns:

@@ -1,8 +1,8 @@
 from ipaddress import ip_address
 
 from sampan.linux.tcpdiag import Connection
-from sampan.swarm.etcd.members import Member
-from sampan.swarm.etcd.silence import REPEATS, peers, silent
+from sampan.swarm.etcd.members import EtcdMember
+from sampan.swarm.etcd.silent_peers import REPEATS, list_peer_addresses, list_silent
 
 OWN_PORT = 7946
 
@@ -20,8 +20,8 @@ def _connection(remote, *, local_port=40000, remote_port=7946, repeats=REPEATS):
 
 def test_peers_are_the_members_addresses():
     urls = ("https://10.0.0.2:7946", "https://[fd00::2]:9000", "https://name.example:7946", "")
-    members = [Member(id="1", name="", peer_url=url, is_learner=False) for url in urls]
-    assert peers(members) == {("10.0.0.2", 7946), ("fd00::2", 9000)}
+    members = [EtcdMember(id="1", name="", peer_url=url, is_learner=False) for url in urls]
+    assert list_peer_addresses(members) == {("10.0.0.2", 7946), ("fd00::2", 9000)}
 
 
 def test_only_silent_connections_with_members_are_chosen():
@@ -34,4 +34,4 @@ def test_only_silent_connections_with_members_are_chosen():
         _connection("10.0.0.9"),
         _connection("10.0.0.9", local_port=OWN_PORT, remote_port=50000),
     ]
-    assert silent([outgoing, incoming, *others], OWN_PORT, known) == [outgoing, incoming]
+    assert list_silent([outgoing, incoming, *others], OWN_PORT, known) == [outgoing, incoming]
