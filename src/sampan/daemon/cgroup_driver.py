@@ -1,4 +1,4 @@
-"""Who makes the containers' control groups: systemd, as with dockerd, or the engine itself."""
+"""Choose who makes the containers' control groups: systemd, as with dockerd, or the engine."""
 
 import logging
 from collections.abc import Callable
@@ -17,7 +17,7 @@ SYSTEMD, CGROUPFS = "systemd", "cgroupfs"
 
 @dataclass(frozen=True, slots=True)
 class Driver:
-    """`warning`, for `info`: why it isn't the one that was asked for."""
+    """A cgroup driver. `warning`, for /info, says why it isn't the configured one."""
 
     name: str
     warning: str = ""
@@ -29,8 +29,10 @@ def choose_driver(
     *,
     find_obstacle: Callable[[CgroupLayout], str] = scopes.find_obstacle,
 ) -> Driver:
-    """`find_runtime` gives the default one's path. Where systemd can't do it the engine does:
-    whoever asked for either gets containers that run, and are limited as asked."""
+    """Return the configured cgroup driver, or cgroupfs with a warning where systemd can't work.
+
+    `find_runtime` returns the default runtime's path.
+    """
     if config.cgroup_driver != SYSTEMD:
         return Driver(CGROUPFS)
     why = find_obstacle(CgroupLayout.detect())

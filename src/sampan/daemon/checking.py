@@ -1,4 +1,4 @@
-"""What a configuration may not hold, as far as it can be said without looking at the machine."""
+"""Validate a configuration, as far as that needs no look at the machine."""
 
 import ipaddress
 import re
@@ -22,7 +22,7 @@ _CHOICES = {
 
 
 def check(config: Config) -> None:
-    """Raises InvalidArgument naming what is wrong."""
+    """Raise InvalidArgument for the first invalid setting."""
     if config.log_level not in LEVELS:
         raise InvalidArgument(f"unable to parse logging level: {config.log_level}")
     _check_values(config)
@@ -128,7 +128,7 @@ def _check_subnet(text: str, version: int) -> None:
 
 
 def _check_bip(text: str) -> None:
-    """The bridge's own address, with the length of the prefix that containers share."""
+    """Check that `bip` is a host's IPv4 address with a prefix length."""
     try:
         bridge = ipaddress.IPv4Interface(text if "/" in text else "")
     except ValueError:

@@ -1,4 +1,4 @@
-"""What makes a daemon the only one of its instance: a locked file in each of its roots, a PID file.
+"""The locks that allow one daemon for each instance: a file in each root, and the PID file.
 
 Two daemons with one exec root would end each other's containers as leftovers.
 
@@ -30,7 +30,7 @@ class PidfileTaken(Conflict):
 
 
 class RootLock:
-    """Held from construction to `release`. Raises RootInUse."""
+    """An exclusive lock on a root folder, from construction to `release`. Raises RootInUse."""
 
     def __init__(self, path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o710)
@@ -66,7 +66,7 @@ class Pidfile:
             descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                if self._names(descriptor):
+                if self._is_current(descriptor):
                     return descriptor
             except OSError:
                 owner = os.read(descriptor, 32).decode(errors="replace").strip()
@@ -74,8 +74,8 @@ class Pidfile:
                 raise PidfileTaken(self._path, owner) from None
             os.close(descriptor)  # its owner removed it between our open and our lock
 
-    def _names(self, descriptor: int) -> bool:
-        """Whether the path still leads to the file that is open."""
+    def _is_current(self, descriptor: int) -> bool:
+        """Return whether the path still leads to the open file."""
         try:
             return os.path.samestat(self._path.stat(), os.fstat(descriptor))
         except FileNotFoundError:
@@ -87,7 +87,7 @@ class Pidfile:
 
 
 def engine_id(path: Path) -> str:
-    """The identity of the data root: made once, kept for ever."""
+    """Return the engine's id from its file, which is created at the first call."""
     with suppress(FileNotFoundError):
         return path.read_text().strip()
     from uuid import uuid4

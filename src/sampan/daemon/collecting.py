@@ -1,4 +1,4 @@
-"""What is cleared away in the background: garbage, and what the build cache has beyond its bound.
+"""Background collection of garbage, and of build cache beyond its limit.
 
 Removals collect at once what they free; this finds what crashes and failed pulls left.
 """
@@ -28,7 +28,7 @@ CACHE_MOST_BYTES = 20_000_000_000
 
 
 async def collect_garbage(collector: Collector, workers: Workers) -> None:
-    """Until cancelled."""
+    """Remove unused blobs and snapshots once an hour, until cancelled."""
 
     async def collect() -> None:
         done = await workers.run(collector.collect)
@@ -47,12 +47,12 @@ async def collect_garbage(collector: Collector, workers: Workers) -> None:
 
 
 def default_bound(root: Path) -> int:
-    """A tenth of the disk, 20 GB at most."""
+    """Return the default size limit of the build cache: a tenth of the disk, 20 GB at most."""
     return min(shutil.disk_usage(root).total // CACHE_SHARE, CACHE_MOST_BYTES)
 
 
 async def collect_cache(use: "BuildCacheUse", wishes: Sequence[PruneWish]) -> None:
-    """Until cancelled. `wishes` are fulfilled in order, each time."""
+    """Prune the build cache by each of `wishes` in order, every ten minutes, until cancelled."""
 
     async def collect() -> None:
         for wish in wishes:

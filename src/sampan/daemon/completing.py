@@ -1,8 +1,7 @@
-"""Wiring, part five: all that isn't containers, their events and the engine's own state.
+"""The wiring that is loaded late: images, builds, networks, volumes, the swarm, disk usage.
 
-Images, builds, networks, volumes, the swarm, what the disk holds: two modules of five are for
-these. wiring.py loads this one once containers can be asked for, in a worker thread; requests for
-the rest wait until it's there (server/app.py).
+These need two fifths of the engine's modules. wiring.py imports this one in a worker thread once
+containers are served; requests for these routes wait until then (server/app.py).
 """
 
 import os
@@ -36,6 +35,8 @@ from sampan.server.routes import Route
 
 @dataclass(frozen=True, slots=True)
 class Rest:
+    """The parts of the engine that are made after it has begun to answer."""
+
     images: Images
     registries: Registries
     routes: list[Route]
@@ -47,7 +48,7 @@ class Rest:
 async def make_rest(
     core: Core, parts: Mechanisms, containers: Containers, swarm: SwarmSeat
 ) -> Rest:
-    """Also ends and removes what builds of an earlier daemon left."""
+    """Make the late parts and their routes; end and remove what an earlier daemon's builds left."""
     await core.workers.run(core.storage.snapshots.check)  # nobody adds a layer before
     registries = Registries(registry_settings(core.config, dict(os.environ)))
     images = Images(core, registries)
@@ -56,10 +57,10 @@ async def make_rest(
         *images.make_routes(),
         *builds.routes,
         *_make_file_routes(core, parts, containers, images.committer),
-        *DiskUsageRouter(usage=_usage(core, parts, containers, images, builds)).routes(),
+        *DiskUsageRouter(usage=_make_disk_usage(core, parts, containers, images, builds)).routes(),
         *LoginRouter(logins=Logins(registries=registries)).routes(),
         *VolumesRouter(volumes=parts.volumes, sending=swarm).routes(),
-        *_network_routes(core, parts, containers, swarm),
+        *_make_network_routes(core, parts, containers, swarm),
         *refresh_before(
             Sought(swarm).refresh,
             [
@@ -73,7 +74,7 @@ async def make_rest(
     return Rest(images, registries, routes)
 
 
-def _network_routes(
+def _make_network_routes(
     core: Core, parts: Mechanisms, containers: Containers, swarm: SwarmSeat
 ) -> list[Route]:
     networks = Networks(service=parts.network, containers=core.containers, events=core.events)
@@ -81,7 +82,7 @@ def _network_routes(
     return refresh_before(swarm.refresh, router.routes())
 
 
-def _usage(
+def _make_disk_usage(
     core: Core, parts: Mechanisms, containers: Containers, images: Images, builds: Building
 ) -> DiskUsages:
     storage = core.storage
@@ -100,6 +101,7 @@ def _usage(
 def _make_file_routes(
     core: Core, parts: Mechanisms, containers: Containers, committer: ImageFromContainer
 ) -> list[Route]:
+    """Return the routes of `cp`, `diff`, `export` and `commit`."""
     shared, rootfs, remapping = core.shared, containers.rootfs, parts.remapping
     views = RootViews(
         **shared, rootfs=rootfs, remapping=remapping, volumes=containers.shifted_volumes

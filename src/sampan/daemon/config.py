@@ -1,9 +1,9 @@
 """The daemon's configuration: one frozen record, and with it the one list of its settings.
 
 Names are dockerd's, so that its daemon.json and command lines work unchanged. Empty texts mean
-'derive it' (bridge, bip, group) or 'none'. What dockerd has and this engine leaves no choice about
-is in dockerd_settings.py. `loading` makes the record of defaults, file and flags; `checking` says
-what it may not hold.
+'derive it' (bridge, bip, group) or 'none'. Settings of dockerd that offer no choice here are in
+dockerd_settings.py. loading.py makes the record from defaults, file and flags; checking.py
+validates it.
 """
 
 from collections.abc import Mapping
@@ -208,17 +208,17 @@ class Config:
 
     @property
     def tls_on(self) -> bool:
-        """Asking about verification, either way, asks for TLS."""
+        """True with `tls`, or if `tlsverify` is given with either value."""
         return bool(self.tls) or self.tls_verify is not None
 
     @property
     def cgroup_driver(self) -> str:
-        """systemd or cgroupfs. The first that is said counts, as in dockerd."""
+        """`systemd` or `cgroupfs`. The first exec option counts, as in dockerd."""
         return self.exec_opts[0].rpartition("=")[2] if self.exec_opts else "cgroupfs"
 
     @property
     def swarm_etcd(self) -> "ExternalEtcd | None":
-        """Raises InvalidArgument."""
+        """The external etcd for swarms, if one is configured. Raises InvalidArgument."""
         settings = {
             "prefix": self.swarm_etcd_prefix,
             "ca": self.swarm_etcd_ca,

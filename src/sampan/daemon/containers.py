@@ -1,4 +1,4 @@
-"""Wiring, part four: containers from create to remove, execs, and the routes of both."""
+"""The wiring of containers, from create to remove, and of their execs and routes."""
 
 import socket
 from pathlib import Path
@@ -64,7 +64,7 @@ from sampan.wire.containers import Ulimit
 
 @dataclass(frozen=True, slots=True)
 class Lifecycle:
-    """The use cases that run a container from outside the API: for the swarm's tasks."""
+    """The verbs with which the swarm runs its tasks' containers."""
 
     creator: Creator
     starter: Starter
@@ -293,14 +293,14 @@ def _read_defaults(config: Config, parts: Mechanisms) -> Defaults:
         ipc_mode=config.default_ipc_mode or "private",
         shm_size_bytes=config.default_shm_size or SHM_SIZE_BYTES,
         init=config.init,
-        security_options=_security_options(config),
+        security_options=_read_security_options(config),
         masked_paths=tuple(found["masked_paths"]),
         readonly_paths=tuple(found["readonly_paths"]),
     )
 
 
-def _security_options(config: Config) -> tuple[str, ...]:
-    """Raises InvalidArgument for a seccomp profile that can't be used."""
+def _read_security_options(config: Config) -> tuple[str, ...]:
+    """Return the default security options. Raises InvalidArgument for a bad seccomp profile."""
     options = ["no-new-privileges"] if config.no_new_privileges else []
     profile = config.seccomp_profile
     if profile == "unconfined":

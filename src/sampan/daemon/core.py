@@ -1,4 +1,4 @@
-"""Wiring, part two: what all use cases share."""
+"""The wiring of the stores, the containers' registry and the events, which all verbs share."""
 
 from collections.abc import Sequence
 
@@ -33,11 +33,15 @@ class Storage:
     unpacker: Unpacker
 
     def documents(self, kind: str) -> Documents:
+        """Return the database's collection of documents of one kind."""
         return Documents(self.database, kind)
 
 
 def open_storage(instance: Instance) -> Storage:
-    """Blocks. Nothing else may use the data root yet: what no record names is removed."""
+    """Open the stores, and remove what an earlier daemon left half done. Blocks.
+
+    Nothing else may use the data root yet: files that no record names are removed.
+    """
     for path in (instance.data_root, instance.containers, instance.temporary):
         path.mkdir(parents=True, exist_ok=True, mode=0o710)
     instance.exec_root.mkdir(parents=True, exist_ok=True, mode=0o711)
@@ -58,7 +62,7 @@ def open_storage(instance: Instance) -> Storage:
 
 
 class ContainerImageUsers:
-    """Which containers use an image (engine.images.users.ImageUsers), from the registry."""
+    """Finds the containers that use an image, for the verbs on images."""
 
     def __init__(self, registry: ContainerRegistry) -> None:
         self._registry = registry
@@ -105,6 +109,7 @@ async def make_core(
     *,
     groups_by_systemd: bool,
 ) -> Core:
+    """Load the containers' records, and make the objects that all verbs share."""
     registry = ContainerRegistry(documents=storage.documents(KIND), workers=workers)
     await registry.load()
     return Core(

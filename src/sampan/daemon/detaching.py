@@ -14,7 +14,10 @@ LOG_SIZE = 16 << 20  # a larger log is set aside at the next start: daemon.log.1
 
 
 def detach(data_root: Path) -> int | None:
-    """Fork a background process. Returns None in it, and the command's exit status in this one."""
+    """Fork a background process; return None in it, and the command's exit status in this one.
+
+    The parent waits until the engine is ready, or prints the log of its failed start.
+    """
     log = data_root / "daemon.log"
     data_root.mkdir(mode=0o711, parents=True, exist_ok=True)
     if log.exists() and log.stat().st_size > LOG_SIZE:

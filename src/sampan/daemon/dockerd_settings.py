@@ -1,7 +1,7 @@
-"""Settings of dockerd (20.10 to 29) that leave no choice here.
+"""Settings of dockerd (20.10 to 29) that offer no choice here.
 
-Whatever states what this engine does anyway passes, so that files and units written for dockerd
-work as they are; anything else is refused with the reason, never taken and forgotten.
+A value that describes what this engine does anyway is accepted, so that files and units written for
+dockerd work as they are. Any other value is refused with the reason.
 """
 
 import re
@@ -16,14 +16,14 @@ from sampan.wire.versions import MAXIMUM, parse_version
 
 @dataclass(frozen=True, slots=True)
 class Fixed:
-    """`fits` says whether a value asks for nothing that isn't so."""
+    """A setting without a choice. `fits` tells whether a value is accepted."""
 
     setting: Setting
     fits: Callable[[Any], bool]
     reason: str
 
 
-def _fixed(
+def _declare(
     name: str,
     kind: Kind,
     reason: str,
@@ -32,30 +32,30 @@ def _fixed(
     key: str | None = None,
     short: str = "",
 ) -> Fixed:
-    """Without `fits` whatever is off or empty passes."""
+    """Declare a setting without a choice. Without `fits`, only off or empty is accepted."""
     setting = Setting(name, name if key is None else key, kind, "", reason, short)
     return Fixed(setting, fits or (lambda value: not value), reason)
 
 
-def _one_of(*values: str) -> Callable[[Any], bool]:
+def _accept_one_of(*values: str) -> Callable[[Any], bool]:
     return lambda value: value in values
 
 
-def _any(_: Any) -> bool:
+def _accept_any(_: Any) -> bool:
     return True
 
 
-def _on(value: Any) -> bool:
+def _is_on(value: Any) -> bool:
     return bool(value)
 
 
 def _is_served(version: str) -> bool:
-    """Whoever lowers dockerd's least version wants old clients served, and they are."""
+    """Return whether `version` is an API version that isn't newer than ours."""
     return re.fullmatch(r"\d+\.\d+", version) is not None and parse_version(version) <= MAXIMUM
 
 
-def _known_storage_options(options: Any) -> bool:
-    """Those of the other drivers ask for nothing of overlayfs."""
+def _are_foreign_options(options: Any) -> bool:
+    """Return whether all options belong to other storage drivers, and so have no effect."""
     return all(option.startswith(_OTHERS_OPTIONS) for option in options)
 
 
@@ -78,79 +78,92 @@ _NO_CONTAINERD = "there is no containerd"
 _RULES = "published ports and the containers' way out are made of the kernel's rules"
 
 FIXED = (
-    _fixed(
+    _declare(
         "storage-driver",
         Kind.TEXT,
         "it is no driver of Docker's",
-        _one_of("", *_STORAGE_DRIVERS),
+        _accept_one_of("", *_STORAGE_DRIVERS),
         short="s",
     ),
-    _fixed(
+    _declare(
         "storage-opt",
         Kind.LIST,
         "overlayfs gets no options",
-        _known_storage_options,
+        _are_foreign_options,
         key="storage-opts",
     ),
-    _fixed("containerd", Kind.TEXT, _NO_CONTAINERD, _any),
-    _fixed("containerd-namespace", Kind.TEXT, _NO_CONTAINERD, _any),
-    _fixed(
+    _declare("containerd", Kind.TEXT, _NO_CONTAINERD, _accept_any),
+    _declare("containerd-namespace", Kind.TEXT, _NO_CONTAINERD, _accept_any),
+    _declare(
         "containerd-plugins-namespace",
         Kind.TEXT,
         _NO_CONTAINERD,
-        _any,
+        _accept_any,
         key="containerd-plugin-namespace",
     ),
-    _fixed("cri-containerd", Kind.BOOLEAN, _NO_CONTAINERD),
-    _fixed("userland-proxy-path", Kind.TEXT, "ports need no process each", _any),
-    _fixed("firewall-backend", Kind.TEXT, _RULES, _one_of("", "iptables", "nftables")),
-    _fixed("allow-direct-routing", Kind.BOOLEAN, "only published ports are reached from outside"),
-    _fixed("bridge-accept-fwmark", Kind.TEXT, "packets are let in by published ports alone"),
-    _fixed("bip6", Kind.TEXT, "say the default bridge's IPv6 subnet by fixed-cidr-v6"),
-    _fixed("default-gateway-v6", Kind.TEXT, "the gateway of IPv6 is the bridge itself"),
-    _fixed("network-control-plane-mtu", Kind.INTEGER, "there is no gossip among nodes", _any),
-    _fixed("network-diagnostic-port", Kind.INTEGER, "there is no diagnostic server"),
-    _fixed("rootless", Kind.BOOLEAN, "rootless mode isn't supported"),
-    _fixed(
+    _declare("cri-containerd", Kind.BOOLEAN, _NO_CONTAINERD),
+    _declare("userland-proxy-path", Kind.TEXT, "ports need no process each", _accept_any),
+    _declare("firewall-backend", Kind.TEXT, _RULES, _accept_one_of("", "iptables", "nftables")),
+    _declare("allow-direct-routing", Kind.BOOLEAN, "only published ports are reached from outside"),
+    _declare("bridge-accept-fwmark", Kind.TEXT, "packets are let in by published ports alone"),
+    _declare("bip6", Kind.TEXT, "say the default bridge's IPv6 subnet by fixed-cidr-v6"),
+    _declare("default-gateway-v6", Kind.TEXT, "the gateway of IPv6 is the bridge itself"),
+    _declare(
+        "network-control-plane-mtu", Kind.INTEGER, "there is no gossip among nodes", _accept_any
+    ),
+    _declare("network-diagnostic-port", Kind.INTEGER, "there is no diagnostic server"),
+    _declare("rootless", Kind.BOOLEAN, "rootless mode isn't supported"),
+    _declare(
         "authorization-plugin",
         Kind.LIST,
         _NO_PLUGINS,
         key="authorization-plugins",
     ),
-    _fixed("nri-opts", Kind.ANY, _NO_PLUGINS, lambda value: "true" not in str(value).lower()),
-    _fixed("api-cors-header", Kind.TEXT, "the API is not for browsers"),
-    _fixed(
-        "allow-nondistributable-artifacts", Kind.LIST, "only images for Windows have them", _any
+    _declare("nri-opts", Kind.ANY, _NO_PLUGINS, lambda value: "true" not in str(value).lower()),
+    _declare("api-cors-header", Kind.TEXT, "the API is not for browsers"),
+    _declare(
+        "allow-nondistributable-artifacts",
+        Kind.LIST,
+        "only images for Windows have them",
+        _accept_any,
     ),
-    _fixed("cpu-rt-period", Kind.INTEGER, "real-time limits are set by container"),
-    _fixed("cpu-rt-runtime", Kind.INTEGER, "real-time limits are set by container"),
-    _fixed(
+    _declare("cpu-rt-period", Kind.INTEGER, "real-time limits are set by container"),
+    _declare("cpu-rt-runtime", Kind.INTEGER, "real-time limits are set by container"),
+    _declare(
         "node-generic-resource",
         Kind.LIST,
         "nodes tell of no resources but processors and memory",
         key="node-generic-resources",
     ),
-    _fixed("raw-logs", Kind.BOOLEAN, "the log has no colours", _any),
-    _fixed("cdi-spec-dir", Kind.LIST, "devices of the CDI aren't supported", key="cdi-spec-dirs"),
-    _fixed(
-        "restart", Kind.BOOLEAN, "containers restart by their own policy", _on, key="", short="r"
+    _declare("raw-logs", Kind.BOOLEAN, "the log has no colours", _accept_any),
+    _declare("cdi-spec-dir", Kind.LIST, "devices of the CDI aren't supported", key="cdi-spec-dirs"),
+    _declare(
+        "restart", Kind.BOOLEAN, "containers restart by their own policy", _is_on, key="", short="r"
     ),
     # keys without a flag
-    _fixed("", Kind.TEXT, "a node's key is made by itself", _any, key="deprecated-key-path"),
-    _fixed("", Kind.TEXT, f"versions go up to {MAXIMUM}", _is_served, key="min-api-version"),
-    _fixed("", Kind.BOOLEAN, "there is none any more", _any, key="disable-legacy-registry"),
-    _fixed("", Kind.INTEGER, "managers agree by etcd", _any, key="swarm-raft-heartbeat-tick"),
-    _fixed("", Kind.INTEGER, "managers agree by etcd", _any, key="swarm-raft-election-tick"),
-    _fixed(
+    _declare(
+        "", Kind.TEXT, "a node's key is made by itself", _accept_any, key="deprecated-key-path"
+    ),
+    _declare("", Kind.TEXT, f"versions go up to {MAXIMUM}", _is_served, key="min-api-version"),
+    _declare(
+        "", Kind.BOOLEAN, "there is none any more", _accept_any, key="disable-legacy-registry"
+    ),
+    _declare(
+        "", Kind.INTEGER, "managers agree by etcd", _accept_any, key="swarm-raft-heartbeat-tick"
+    ),
+    _declare(
+        "", Kind.INTEGER, "managers agree by etcd", _accept_any, key="swarm-raft-election-tick"
+    ),
+    _declare(
         "",
         Kind.TEXT,
         "containers get the host's own, or the name servers of `dns`",
-        _one_of("", "/etc/resolv.conf"),
+        _accept_one_of("", "/etc/resolv.conf"),
         key="resolv-conf",
     ),
-    _fixed("cluster-store", Kind.TEXT, "networks of several machines are those of a swarm"),
-    _fixed("cluster-advertise", Kind.TEXT, "networks of several machines are those of a swarm"),
-    _fixed(
+    _declare("cluster-store", Kind.TEXT, "networks of several machines are those of a swarm"),
+    _declare("cluster-advertise", Kind.TEXT, "networks of several machines are those of a swarm"),
+    _declare(
         "cluster-store-opt",
         Kind.MAP,
         "networks of several machines are those of a swarm",
@@ -165,7 +178,7 @@ FEATURES = frozenset({"buildkit", "containerd-snapshotter", "cdi", "windows-dns-
 
 
 def check_fixed(name: str, fixed: Fixed, value: Any) -> None:
-    """`name` is the flag or key as it was given. Raises InvalidArgument."""
+    """Raise InvalidArgument unless the value is accepted. `name` is the flag or key as given."""
     if not fixed.fits(value):
         shown = str(value).lower() if isinstance(value, bool) else value
         raise InvalidArgument(f"{name} can't be {shown}: {fixed.reason}")

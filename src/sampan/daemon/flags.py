@@ -43,7 +43,7 @@ class HelpWanted(Exception):
 
 
 def parse_arguments(arguments: list[str]) -> dict[str, Any]:
-    """Config field -> value. Raises BadUsage, InvalidArgument, HelpWanted."""
+    """Return the flags' values by field of Config. Raises InvalidArgument and HelpWanted."""
     found: dict[Setting, list[str]] = {}
     rest = list(arguments)
     while rest:
@@ -52,8 +52,8 @@ def parse_arguments(arguments: list[str]) -> dict[str, Any]:
             raise HelpWanted
         if not word.startswith("-") or word == "-":
             raise BadUsage(f'"sampan daemon" accepts no arguments.\n{USAGE}')
-        setting, attached = _setting(word)
-        found.setdefault(setting, []).append(_value(setting, word, attached, rest))
+        setting, attached = _find_setting(word)
+        found.setdefault(setting, []).append(_take_value(setting, word, attached, rest))
     values = {setting: _read(setting, words) for setting, words in found.items()}
     for setting, value in values.items():
         if not setting.field:
@@ -61,7 +61,8 @@ def parse_arguments(arguments: list[str]) -> dict[str, Any]:
     return {setting.field: value for setting, value in values.items() if setting.field}
 
 
-def _setting(word: str) -> tuple[Setting, str | None]:
+def _find_setting(word: str) -> tuple[Setting, str | None]:
+    """Return the setting that a flag names, and the value attached to it, if any."""
     if word.startswith("--"):
         name, equals, attached = word[2:].partition("=")
         name = RENAMED.get(name, name)
@@ -75,7 +76,8 @@ def _setting(word: str) -> tuple[Setting, str | None]:
     return BY_SHORT[word[1]], word[2:].removeprefix("=") or None
 
 
-def _value(setting: Setting, word: str, attached: str | None, rest: list[str]) -> str:
+def _take_value(setting: Setting, word: str, attached: str | None, rest: list[str]) -> str:
+    """Return a flag's value; if none is attached, remove it from the front of `rest`."""
     if attached is not None:
         return attached
     if setting.kind is Kind.BOOLEAN:
@@ -94,12 +96,12 @@ def _read(setting: Setting, words: list[str]) -> Any:
 
 
 def usage(defaults: object) -> str:
-    """The text of --help; `defaults` has a field for each setting."""
+    """Return the text of --help; `defaults` has a field for each setting."""
     shown = sorted(filter(lambda setting: setting.flag, SETTINGS), key=lambda setting: setting.flag)
     entries = [
         (
             option_head(setting.flag, setting.short, _WORDS.get(setting.kind, "")),
-            setting.about + _default(getattr(defaults, setting.field)),
+            setting.about + _format_default(getattr(defaults, setting.field)),
         )
         for setting in shown
     ]
@@ -107,8 +109,8 @@ def usage(defaults: object) -> str:
     return "\n".join([*head, *option_lines(entries)]) + "\n"
 
 
-def _default(value: object) -> str:
-    """As Docker's programs show it: nothing for what is empty or off."""
+def _format_default(value: object) -> str:
+    """Return the ` (default ...)` of a help line; nothing for an empty or false value."""
     if not value:
         return ""
     if isinstance(value, bool | int):

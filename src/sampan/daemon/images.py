@@ -1,4 +1,4 @@
-"""Wiring, part six: images, their registries, and the routes of both."""
+"""The wiring of images, their registries and their routes."""
 
 from pathlib import Path
 

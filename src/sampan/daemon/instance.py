@@ -1,9 +1,9 @@
-"""Everything that one daemon instance calls its own, derived from its configuration.
+"""The paths and names that belong to one daemon instance, derived from its configuration.
 
 Two daemons on one machine never meet: names in shared spaces (links, nftables tables, cgroups)
 carry a short hash of the data root, except for the default instance, which has the plain names.
 
-A data root that holds a Docker's data is left to that: ours is the folder `sampan` in it.
+A data root that holds Docker's data is left alone: ours is then the folder `sampan` in it.
 
     <data-root>/  sampan.db  content/  snapshots/  containers/<id>/  volumes/  tmp/  sampan.lock
     <exec-root>/  tasks/<id>/  rootfs/<id>  netns/<id>  zygote.sock  exec.lock
@@ -21,7 +21,7 @@ HASH_DIGITS = 6  # a link name has 15 bytes; 16 million instances are enough
 
 @dataclass(frozen=True, slots=True)
 class Instance:
-    """`bridge` is "" when the default bridge network is switched off."""
+    """One daemon's paths and kernel names. `bridge` is "" without a default bridge network."""
 
     data_root: Path
     exec_root: Path
@@ -69,7 +69,7 @@ class Instance:
 
     @property
     def topology(self) -> Path:
-        """What the swarm said last of the node's networks."""
+        """The file with the swarm's last description of this node's networks."""
         return self.data_root / "swarm" / "networks.json"
 
     @property
@@ -86,6 +86,7 @@ class Instance:
 
 
 def derive(config: Config) -> Instance:
+    """Return the paths, and the names of bridge, firewall table and cgroup, for a configuration."""
     data_root = config.data_root.absolute()
     if data_root.exists():
         data_root = data_root.resolve()
@@ -106,5 +107,5 @@ def derive(config: Config) -> Instance:
 
 
 def _is_dockers(data_root: Path) -> bool:
-    """Earlier versions put their data beside Docker's: that stays where it is."""
+    """Return whether the folder has Docker's data and no database of ours beside it."""
     return (data_root / "image" / "overlay2").is_dir() and not (data_root / DATABASE).exists()

@@ -35,7 +35,7 @@ class SocketInUse(Conflict):
 
 @dataclass(frozen=True, slots=True)
 class Listeners:
-    """Bound sockets, and the files that go with those which we made."""
+    """Bound sockets, and the files of the unix sockets that we created."""
 
     sockets: tuple[socket.socket, ...]
     files: tuple[Path, ...]
@@ -56,12 +56,12 @@ class Listeners:
 
 
 def add_scheme(host: str) -> str:
-    """An address without one is TCP's, as dockerd reads `-H 0.0.0.0:2376`."""
+    """Put `tcp://` before an address without a scheme, as dockerd reads `-H 0.0.0.0:2376`."""
     return host if "://" in host or not host else f"tcp://{host}"
 
 
 def split_address(address: str, *, default_port: int = PLAIN_PORT) -> tuple[str, str]:
-    """Host and port of what follows `tcp://`; no host means this machine only."""
+    """Split the part after `tcp://` into host and port; the default host is 127.0.0.1."""
     host, colon, port = address.rpartition(":")
     if not colon or port.endswith("]"):
         host, port = address, str(default_port)
@@ -69,7 +69,7 @@ def split_address(address: str, *, default_port: int = PLAIN_PORT) -> tuple[str,
 
 
 def is_local(host: str) -> bool:
-    """Only programs on this machine can connect. Names other than localhost may mean anything."""
+    """Return whether `host` is `localhost` or a loopback address. Other names count as remote."""
     if host == "localhost":
         return True
     try:
@@ -79,7 +79,7 @@ def is_local(host: str) -> bool:
 
 
 def open_listeners(hosts: tuple[str, ...], group: str, *, tcp_port: int = PLAIN_PORT) -> Listeners:
-    """Bind all of `hosts`; `tcp_port` is for those without one. All or none."""
+    """Bind all of `hosts`, or none if one fails. `tcp_port` is the default port."""
     sockets: list[socket.socket] = []
     files: list[Path] = []
     try:
@@ -87,12 +87,12 @@ def open_listeners(hosts: tuple[str, ...], group: str, *, tcp_port: int = PLAIN_
             scheme, _, rest = host.partition("://")
             match scheme:
                 case "unix":
-                    sockets.append(_unix(Path(rest), group))
+                    sockets.append(_open_unix(Path(rest), group))
                     files.append(Path(rest))
                 case "tcp":
                     sockets.append(open_tcp(rest, tcp_port))
                 case _:
-                    sockets.extend(_systemd())
+                    sockets.extend(_adopt_activated())
     except BaseException:
         Listeners(tuple(sockets), tuple(files)).close()
         raise
@@ -100,7 +100,7 @@ def open_listeners(hosts: tuple[str, ...], group: str, *, tcp_port: int = PLAIN_
 
 
 def find_own_socket(hosts: tuple[str, ...]) -> Path | None:
-    """The file of the first unix socket among `hosts`, which are open."""
+    """Return the path of the first unix socket among `hosts`, which must be open already."""
     for host in hosts:
         if host.startswith("unix://"):
             return Path(host.removeprefix("unix://"))
@@ -112,7 +112,7 @@ def find_own_socket(hosts: tuple[str, ...]) -> Path | None:
     return None
 
 
-def _unix(path: Path, group: str) -> socket.socket:
+def _open_unix(path: Path, group: str) -> socket.socket:
     path.parent.mkdir(parents=True, exist_ok=True)
     _clear_stale(path)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -123,7 +123,7 @@ def _unix(path: Path, group: str) -> socket.socket:
             listener.bind(str(path))
         finally:
             os.umask(before)
-        os.chown(path, 0, _group_id(group, path))
+        os.chown(path, 0, _find_group_id(group, path))
         path.chmod(SOCKET_MODE)
         listener.listen(BACKLOG)
     except OSError as error:
@@ -139,6 +139,7 @@ def _unix(path: Path, group: str) -> socket.socket:
 
 
 def _clear_stale(path: Path) -> None:
+    """Remove a socket file that nobody listens on. Raises SocketInUse and Unavailable."""
     try:
         mode = path.stat().st_mode
     except FileNotFoundError:
@@ -156,8 +157,8 @@ def _clear_stale(path: Path) -> None:
     raise SocketInUse(f"unix://{path}")
 
 
-def _group_id(group: str, path: Path) -> int:
-    """The group asked for, or the first of the usual ones, or root's."""
+def _find_group_id(group: str, path: Path) -> int:
+    """Return the id of `group`; without one, that of `docker`, `sampan` or root."""
     if group:
         if group.isdecimal():
             return int(group)
@@ -191,8 +192,8 @@ def open_tcp(address: str, default_port: int = PLAIN_PORT) -> socket.socket:
     return listener
 
 
-def _systemd() -> list[socket.socket]:
-    """All sockets of socket activation (`-H fd://`)."""
+def _adopt_activated() -> list[socket.socket]:
+    """Return the sockets that systemd's socket activation has passed (`-H fd://`)."""
     count = int(os.environ.get("LISTEN_FDS", "0"))
     if not count or os.environ.get("LISTEN_PID") != str(os.getpid()):
         raise Unavailable("failed to load listeners: no sockets found via socket activation")

@@ -1,4 +1,4 @@
-"""From defaults, daemon.json and flags to a `Config`.
+"""Make a `Config` from defaults, daemon.json and flags.
 
 A setting given in both the file and a flag is refused, as dockerd does, because neither would be
 the obvious winner. The file may be saved by any editor: UTF-8 or UTF-16, with a byte order mark or
@@ -33,7 +33,10 @@ class InvalidConfig(InvalidArgument):
 
 
 def load(arguments: list[str]) -> Config:
-    """Raises InvalidArgument naming what is wrong."""
+    """Return the validated configuration of the command line and its daemon.json.
+
+    Raises InvalidArgument naming the fault.
+    """
     given = parse_arguments(arguments)
     path = Path(given.get("config_file", DEFAULT_CONFIG_FILE))
     from_file = _read(path, required="config_file" in given)
@@ -48,7 +51,7 @@ def load(arguments: list[str]) -> Config:
 
 
 def _read(path: Path, *, required: bool) -> dict[str, Any]:
-    """The file's keys, by today's names, each known."""
+    """Return the file's settings under their present names. Raises InvalidConfig."""
     try:
         content = path.read_bytes()
     except FileNotFoundError:
@@ -66,7 +69,7 @@ def _read(path: Path, *, required: bool) -> dict[str, Any]:
 
 
 def _flatten(data: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the keys by today's names, with those of `proxies`. A null counts as absent."""
+    """Rename old keys, lift those of `proxies` to the top, and drop null values."""
     data = {key: value for key, value in data.items() if value is not None}
     if isinstance(proxies := data.get("proxies"), dict):
         data = {**data, **_flatten(proxies)}
@@ -109,7 +112,7 @@ def _show(value: Any) -> str:
 
 
 def _read_values(path: Path, data: Mapping[str, Any]) -> dict[str, Any]:
-    """By field of Config. Raises InvalidConfig for a value of another type."""
+    """Return the file's values by field of Config. Raises InvalidConfig for a wrong type."""
     found = {}
     for key, value in data.items():
         fixed = FIXED_BY_KEY.get(key)

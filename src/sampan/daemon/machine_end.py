@@ -1,4 +1,4 @@
-"""Whether the whole machine goes down, or only this service: process 1 knows it."""
+"""Ask the init system whether the whole machine is going down, or only this service."""
 
 import logging
 import subprocess
@@ -14,7 +14,7 @@ _ANSWER_S = 20.0  # the machine is busy then
 
 
 def is_machine_stopping() -> bool:
-    """Blocks. Without an answer only the service is believed to stop."""
+    """Return whether the machine shuts down or reboots; False if init doesn't say. Blocks."""
     if not SYSTEMD.is_dir():
         return OPENRC_LEVEL.exists() and OPENRC_LEVEL.read_text().strip() in {"shutdown", "reboot"}
     asking = ["systemctl", "is-system-running"]

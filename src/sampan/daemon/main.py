@@ -20,6 +20,7 @@ import socket
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -35,7 +36,7 @@ from sampan.lib import log as logs
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
-from sampan.lib.tasks import tasks_beside
+from sampan.lib.tasks import handle_signal, tasks_beside
 from sampan.lib.tls import without_roots
 from sampan.linux.heap import share_one_heap
 from sampan.runtime.sealed import SELINUX
@@ -88,6 +89,7 @@ def entry(arguments: list[str] | None = None) -> int:
 
 
 def _explain(error: OSError) -> str:
+    """Return a hint for a start that failed with a system error."""
     from sampan.setup.machine import UID_MAP, is_machines_root
 
     if isinstance(error, PermissionError) and not is_machines_root(UID_MAP.read_text()):
@@ -96,7 +98,7 @@ def _explain(error: OSError) -> str:
 
 
 def _validate(config: Config) -> int:
-    """Also what only the start would find, as far as nothing has to be claimed for it."""
+    """Check the configuration against the machine, claiming nothing; return the exit status."""
     from sampan.daemon.mechanisms import find_runtimes  # most of the engine
     from sampan.runtime import subids
 
@@ -114,6 +116,7 @@ def _validate(config: Config) -> int:
 
 
 def _run(config: Config, words: list[str]) -> None:
+    """Claim the roots, sockets and PID file, and serve until a signal ends the daemon."""
     instance = derive(config)
     _check_selinux(config)
     tls.check_exposure(config)
@@ -135,11 +138,11 @@ def _run(config: Config, words: list[str]) -> None:
         undo.callback(pidfile.release)
         faulthandler.register(signal.SIGUSR1, all_threads=True)
         certificates = tls.Certificates(context) if context else None
-        asyncio.run(_serve(config, instance, _Doors(listeners, certificates), words))
+        asyncio.run(_serve(config, instance, _ApiSockets(listeners, certificates), words))
 
 
 def _check_selinux(config: Config) -> None:
-    """Who asks for labels must not believe to have them."""
+    """Refuse `selinux-enabled` on a machine with SELinux, since no labels are set."""
     if config.selinux_enabled and SELINUX.exists():
         raise Unsupported("selinux-enabled can't be true: SELinux labels aren't set")
 
@@ -149,22 +152,21 @@ def _configure_log(config: Config) -> None:
 
 
 def _raise_file_limit() -> None:
-    """As Go's programs do: started from a shell we have 1024, too few for some hundred containers,
-    which get limits of their own."""
+    """Raise the limit of open files to the hard limit: 1024 is too few for many containers."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def _set_proxies(config: Config) -> None:
-    """For every part that speaks to the outside, and the programs that it runs."""
+    """Put the configured proxies into the environment, for the daemon and its programs."""
     for name in ("http_proxy", "https_proxy", "no_proxy"):
         if value := getattr(config, name):
             os.environ[name] = os.environ[name.upper()] = value
 
 
 @dataclass(frozen=True, slots=True)
-class _Doors:
-    """Where clients come in; `tls` is for the TCP sockets."""
+class _ApiSockets:
+    """The API's listening sockets; `tls` is for the TCP ones."""
 
     listeners: Listeners
     tls: tls.Certificates | None
@@ -177,7 +179,7 @@ class _Doors:
             log.info(fields("API listening", address=address, tls=certificates is not None))
 
 
-async def _serve(config: Config, instance: Instance, doors: _Doors, words: list[str]) -> None:
+async def _serve(config: Config, instance: Instance, api: _ApiSockets, words: list[str]) -> None:
     gc.disable()  # what a start makes stays: with a thousand containers, searching it takes seconds
     with without_roots():  # each request of the engine has a context of its own
         from sampan.daemon.wiring import Daemon  # imported once the claims are ours
@@ -186,23 +188,23 @@ async def _serve(config: Config, instance: Instance, doors: _Doors, words: list[
     loop = asyncio.get_running_loop()
     loop.set_default_executor(ThreadPoolExecutor(LOOKUP_THREADS, "lookup"))
     for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, _stop, stop, number)
+        handle_signal(number, partial(_stop, stop, number))
     async with Daemon(config, instance) as daemon:
-        loop.add_signal_handler(signal.SIGHUP, _reload, daemon, words, doors.tls)
-        await doors.open(daemon.server)
+        handle_signal(signal.SIGHUP, partial(_reload, daemon, words, api.tls))
+        await api.open(daemon.server)
         await daemon.complete()
         gc.collect()
         gc.freeze()
         gc.enable()
         async with tasks_beside() as beside:
-            beside.create_task(_tell_ready(daemon, instance))
+            beside.create_task(_report_ready(daemon, instance))
             await stop.wait()
         notify("STOPPING=1")
         loop.remove_signal_handler(signal.SIGHUP)
     log.info("daemon stopped")
 
 
-async def _tell_ready(daemon: "Daemon", instance: Instance) -> None:
+async def _report_ready(daemon: "Daemon", instance: Instance) -> None:
     await daemon.settle()
     notify("READY=1")
     log.info(fields("daemon ready", data_root=instance.data_root, bridge=instance.bridge))
@@ -214,7 +216,7 @@ def _stop(stop: asyncio.Event, number: int) -> None:
 
 
 def _reload(daemon: "Daemon", words: list[str], certificates: tls.Certificates | None) -> None:
-    """All of it, or nothing if something is wrong."""
+    """Read the configuration again and apply it; if it is invalid, log that and change nothing."""
     try:
         config = load(words)
         if certificates is not None:

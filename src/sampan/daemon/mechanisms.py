@@ -1,7 +1,7 @@
-"""Wiring, part three: what containers are made with, found on this machine and started.
+"""The wiring of the parts that containers are made with: runtimes, networks, volumes, monitors.
 
-On a hybrid cgroup hierarchy crun needs every controller on version 1: what is missing is mounted,
-as Debian's cgroupfs-mount does; where that can't be done runc takes over, and /info says so.
+On a hybrid cgroup hierarchy crun needs every controller on version 1: missing ones are mounted, as
+Debian's cgroupfs-mount does; where that can't be done runc takes over, and /info says so.
 """
 
 import logging
@@ -46,6 +46,7 @@ class Mechanisms:
 
 
 async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
+    """Start networking and the monitors' service, pushing their stops on `stack`."""
     config, instance, workers = core.config, core.instance, core.workers
     layout, unmovable = await workers.run(mount_missing, CgroupLayout.detect())
     runtimes = find_runtimes(config)
@@ -55,7 +56,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     network = NetworkService(
         documents=core.storage.documents("network"), settings=network_settings(config, instance)
     )
-    stack.push_async_callback(_leave, network, layout, core)
+    stack.push_async_callback(_close_network, network, layout, core)
     await network.start()
     monitors = f"{instance.cgroup_parent}/monitors"
     tasks = TaskService(
@@ -84,8 +85,8 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     )
 
 
-async def _leave(network: NetworkService, layout: CgroupLayout, core: Core) -> None:
-    """Bridges, rules and the cgroup stay while containers use them; without any, all of it goes."""
+async def _close_network(network: NetworkService, layout: CgroupLayout, core: Core) -> None:
+    """Close networking; remove bridges, rules and the cgroup unless containers still run."""
     running = any(container.state.running for container in core.containers.list())
     await network.close(remove=not running)
     if not running:
@@ -93,7 +94,7 @@ async def _leave(network: NetworkService, layout: CgroupLayout, core: Core) -> N
 
 
 def _remove_group(layout: CgroupLayout, group: str) -> None:
-    """Blocks for as long as the last monitors take to end."""
+    """Remove the engine's cgroup, waiting up to 2 s for the last monitors to end. Blocks."""
     for left in reversed(range(MONITORS_END_S * 20)):
         try:
             layout.remove(group)
@@ -106,7 +107,9 @@ def _remove_group(layout: CgroupLayout, group: str) -> None:
 
 
 def find_runtimes(config: Config) -> Runtimes:
-    """Raises Unavailable when there is none, UnknownRuntime for the default."""
+    """Find the OCI runtimes. Raises Unavailable if none is there, UnknownRuntime for the
+    default.
+    """
     return Runtimes(configured_runtimes(config), default=config.default_runtime)
 
 

@@ -44,9 +44,13 @@ class ClosedFolder(InvalidArgument):
 
 
 async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack) -> Remapping:
-    """Raises what `find_ids` does, Unavailable, NoShiftedOwners and ClosedFolder."""
+    """Set up the user namespace and the shifted layers of `userns-remap`, if it is on.
+
+    Pushes their undo on `stack`. Raises the errors of `find_ids`, Unavailable, NoShiftedOwners and
+    ClosedFolder.
+    """
     view = core.instance.exec_root / "shifted/snapshots"
-    await core.workers.run(_drop, view)  # of a daemon that was killed
+    await core.workers.run(_remove_view, view)  # of a daemon that was killed
     ids = await core.workers.run(find_ids, core.config.userns_remap, make_system_user)
     if ids is None:
         if core.config.userns_remap:
@@ -54,8 +58,8 @@ async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack)
         return NO_REMAPPING
     userns = await core.workers.run(UserNamespace, ids)
     stack.push_async_callback(core.workers.run, userns.close)
-    stack.push_async_callback(core.workers.run, _drop, view)
-    await core.workers.run(partial(_show, core, userns, view))
+    stack.push_async_callback(core.workers.run, _remove_view, view)
+    await core.workers.run(partial(_mount_view, core, userns, view))
     log.info(fields("containers remapped", uid=ids.root[0], gid=ids.root[1]))
     remapping = Remapping(userns, await core.workers.run(find_flat, runtimes))
     for container in remapping.find_unfit(core.containers.list()):
@@ -64,7 +68,8 @@ async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack)
     return remapping
 
 
-def _show(core: Core, userns: UserNamespace, view: Path) -> None:
+def _mount_view(core: Core, userns: UserNamespace, view: Path) -> None:
+    """Mount the snapshots with shifted owners at `view`, and open the exec root to their group."""
     exec_root, snapshots = core.instance.exec_root, core.storage.snapshots
     _, gid = userns.ids.root
     for folder in exec_root.parents:
@@ -81,7 +86,7 @@ def _show(core: Core, userns: UserNamespace, view: Path) -> None:
         raise NoShiftedOwners(snapshots.root, error.message) from error
 
 
-def _drop(view: Path) -> None:
+def _remove_view(view: Path) -> None:
     unmount_below(view)
     with suppress(FileNotFoundError):
         view.rmdir()

@@ -1,11 +1,10 @@
-"""How a setting is declared: once, as a field of `Config`, with all that flags, daemon.json, help
-and the manual say of it.
+"""The declaration of settings: one field of `Config` gives flag, key in daemon.json, help and
+manual.
 
     mtu: int = setting(0, "MTU of the default bridge")
 
-Its flag is the field's name with dashes, and so is its key in the file, unless said otherwise; a
-flag or key of "" means that there is none. `live` settings are taken over when the daemon gets
-SIGHUP.
+Flag and key are the field's name with dashes, unless others are given; "" means that there is none.
+`live` settings are taken over when the daemon gets SIGHUP.
 """
 
 from enum import Enum, auto
@@ -33,7 +32,7 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """`field` is the name in Config; "" for those of dockerd's that leave no choice here."""
+    """One setting. `field` is its name in Config; "" for dockerd's settings without a choice."""
 
     flag: str
     key: str
@@ -54,7 +53,7 @@ def setting(
     short: str = "",
     live: bool = False,
 ) -> Any:
-    """A field of Config. A `default` that is a class is called for each record."""
+    """Declare a field of Config as a setting. A `default` that is a class is its factory."""
 
     def describe(name: str) -> Setting:
         dashed = name.replace("_", "-")
@@ -79,5 +78,5 @@ def _infer_kind(default: Any) -> Kind:
 
 
 def declared_in(record: type) -> tuple[Setting, ...]:
-    """The settings of a dataclass, in its order."""
+    """Return the settings that a dataclass declares, in the order of its fields."""
     return tuple(each.metadata["describe"](each.name) for each in fields(record))

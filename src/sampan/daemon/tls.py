@@ -23,7 +23,7 @@ from sampan.errors import InvalidArgument
 
 
 class Exposed(InvalidArgument):
-    """An address that gives root away to the network."""
+    """A TCP address would give root on this machine to everyone who can connect."""
 
     def __init__(self, address: str, *, encrypted: bool) -> None:
         lacks = "without client certificates" if encrypted else "without TLS"
@@ -41,7 +41,10 @@ class UnusableTls(InvalidArgument):
 
 
 def check_exposure(config: Config, addresses: Iterable[tuple[str, int]] = ()) -> None:
-    """Raises Exposed. `addresses` are those of sockets that were handed to us."""
+    """Raise Exposed if the API would be open to other machines without explicit consent.
+
+    `addresses` are those of sockets that are bound already, such as systemd's.
+    """
     encrypted = config.tls_on
     allowed = config.tls_verify is not None if encrypted else config.tls is False
     if allowed:
@@ -56,7 +59,7 @@ def check_exposure(config: Config, addresses: Iterable[tuple[str, int]] = ()) ->
 
 
 class Certificates:
-    """The context for connections that begin now; those that are there keep theirs."""
+    """The TLS context for new connections; open connections keep theirs."""
 
     def __init__(self, context: ssl.SSLContext) -> None:
         self._context = context
@@ -65,14 +68,14 @@ class Certificates:
         return self._context
 
     def reread(self, config: Config) -> None:
-        """Raises UnusableTls, and nothing has changed."""
+        """Load the certificates again. Raises UnusableTls, and then keeps the old ones."""
         context = server_context(config)
         if context is not None:
             self._context = context
 
 
 def server_context(config: Config) -> ssl.SSLContext | None:
-    """None for plain sockets. Raises UnusableTls."""
+    """Return the API's TLS context, or None if TLS is off. Raises UnusableTls."""
     if not config.tls_on:
         return None
     folder = Path(os.environ.get("DOCKER_CERT_PATH") or Path.home() / ".docker")
@@ -91,39 +94,43 @@ def server_context(config: Config) -> ssl.SSLContext | None:
 
 def _load_pair(context: ssl.SSLContext, certificate: str, key: str) -> None:
     try:
-        context.load_cert_chain(_readable(certificate), _readable(key), password=_no_password)
+        context.load_cert_chain(
+            _check_readable(certificate), _check_readable(key), password=_refuse_password
+        )
     except (OSError, ValueError) as error:
         raise UnusableTls(
-            f'could not load X509 key pair (cert: "{certificate}", key: "{key}"): {_why(error)}'
+            f'could not load X509 key pair (cert: "{certificate}", key: "{key}"): {_explain(error)}'
         ) from error
 
 
 def _require_clients(context: ssl.SSLContext, authority: str) -> None:
     context.verify_mode = ssl.CERT_REQUIRED
     try:
-        context.load_verify_locations(_readable(authority))
+        context.load_verify_locations(_check_readable(authority))
     except OSError as error:
-        raise UnusableTls(f'could not read CA certificate "{authority}": {_why(error)}') from error
+        raise UnusableTls(
+            f'could not read CA certificate "{authority}": {_explain(error)}'
+        ) from error
 
 
-def _readable(path: str) -> str:
-    """OpenSSL's own error for a missing file doesn't name it."""
+def _check_readable(path: str) -> str:
+    """Return `path` after opening it once: OpenSSL's error for a missing file doesn't name it."""
     with Path(path).open("rb"):
         return path
 
 
-def _no_password() -> str:
+def _refuse_password() -> str:
     raise ValueError("encrypted private keys are not supported")
 
 
-def _why(error: Exception) -> str:
+def _explain(error: Exception) -> str:
     if isinstance(error, OSError) and error.filename is not None:
         return f"open {error.filename}: {str(error.strerror).lower()}"
     return str(error)
 
 
 def warnings(config: Config) -> tuple[str, ...]:
-    """What /info says about sockets that aren't protected."""
+    """Return the warnings of /info about TCP sockets that aren't protected."""
     found = []
     for host in config.hosts:
         scheme, _, address = host.partition("://")

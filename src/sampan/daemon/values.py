@@ -1,4 +1,4 @@
-"""Values of settings, as flags and daemon.json write them, in the shapes that `Config` has."""
+"""Convert the values of flags and of daemon.json to the types that `Config` has."""
 
 import json
 from collections.abc import Callable, Sequence
@@ -15,7 +15,7 @@ from sampan.runtime.runtimes import CONTAINERD_NAMES
 
 
 def read_text(kind: Kind, words: Sequence[str]) -> Any:
-    """What a flag was given, once or more often. Raises ValueError."""
+    """Convert the values of a flag that was given once or more often. Raises ValueError."""
     return _FROM_WORDS[kind](words) if kind in _FROM_WORDS else _FROM_WORD[kind](words[-1])
 
 
@@ -25,43 +25,43 @@ def read_boolean(text: str) -> bool:
     return BOOLEANS[text.lower()]
 
 
-def _pairs(words: Sequence[str]) -> list[tuple[str, str]]:
-    """`name=value`."""
+def _split_pairs(words: Sequence[str]) -> list[tuple[str, str]]:
+    """Split each `name=value`."""
     return [word.partition("=")[::2] for word in words]
 
 
-def _runtime(text: str) -> tuple[str, RuntimeChoice]:
+def _parse_runtime(text: str) -> tuple[str, RuntimeChoice]:
     name, equals, path = text.partition("=")
     if not (name and equals and path):
         raise InvalidArgument(f"invalid runtime argument: {text}")
     return name, RuntimeChoice(path)
 
 
-def _pool(text: str) -> tuple[str, int]:
+def _parse_pool(text: str) -> tuple[str, int]:
     parts = dict(part.partition("=")[::2] for part in text.split(","))
     if set(parts) != {"base", "size"} or not parts["size"].isdecimal():
         raise InvalidArgument(f"invalid default address pool: {text}")
-    return _network(parts["base"]), int(parts["size"])
+    return _normalize_network(parts["base"]), int(parts["size"])
 
 
-def _network(text: str) -> str:
-    """An address in the network stands for it, as with dockerd; what is none is refused later."""
+def _normalize_network(text: str) -> str:
+    """Clear the host bits of a CIDR, as dockerd does; return an invalid one as it is."""
     try:
         return str(ip_network(text, strict=False))
     except ValueError:
         return text
 
 
-def _ulimit(text: str) -> tuple[int, int]:
-    """`soft[:hard]`."""
+def _parse_ulimit(text: str) -> tuple[int, int]:
+    """Parse `soft[:hard]`."""
     soft, colon, hard = text.partition(":")
     return int(soft), int(hard if colon else soft)
 
 
-def _options(words: Sequence[str]) -> dict[str, dict[str, str]]:
-    """`driver=option=value`."""
+def _parse_options(words: Sequence[str]) -> dict[str, dict[str, str]]:
+    """Parse each `driver=option=value`."""
     found: dict[str, dict[str, str]] = {}
-    for driver, text in _pairs(words):
+    for driver, text in _split_pairs(words):
         name, _, value = text.partition("=")
         found.setdefault(driver, {})[name] = value
     return found
@@ -76,19 +76,19 @@ _FROM_WORD: dict[Kind, Callable[[str], Any]] = {
 }
 _FROM_WORDS: dict[Kind, Callable[[Sequence[str]], Any]] = {
     Kind.LIST: tuple,
-    Kind.MAP: lambda words: dict(_pairs(words)),
+    Kind.MAP: lambda words: dict(_split_pairs(words)),
     Kind.SWITCHES: lambda words: {
-        name: read_boolean(text or "true") for name, text in _pairs(words)
+        name: read_boolean(text or "true") for name, text in _split_pairs(words)
     },
-    Kind.RUNTIMES: lambda words: dict(map(_runtime, words)),
-    Kind.POOLS: lambda words: tuple(map(_pool, words)),
-    Kind.ULIMITS: lambda words: {name: _ulimit(text) for name, text in _pairs(words)},
-    Kind.OPTIONS: _options,
+    Kind.RUNTIMES: lambda words: dict(map(_parse_runtime, words)),
+    Kind.POOLS: lambda words: tuple(map(_parse_pool, words)),
+    Kind.ULIMITS: lambda words: {name: _parse_ulimit(text) for name, text in _split_pairs(words)},
+    Kind.OPTIONS: _parse_options,
 }
 
 
 class NotTextual(TypeError):
-    """One item of many: the whole map in a message would hide it."""
+    """A value in a map of texts isn't text. The message names only that item."""
 
     def __init__(self, name: str, item: Any) -> None:
         shown = json.dumps(item)
@@ -97,11 +97,13 @@ class NotTextual(TypeError):
 
 
 def read_json(kind: Kind, value: Any) -> Any:
-    """What the file has. Raises TypeError, ValueError or KeyError for another shape."""
+    """Convert a value of daemon.json. Raises TypeError, ValueError or KeyError if it doesn't
+    fit.
+    """
     return _FROM_JSON[kind](value)
 
 
-def _of_type(wanted: type) -> Callable[[Any], Any]:
+def _require_type(wanted: type) -> Callable[[Any], Any]:
     def check(value: Any) -> Any:
         if not isinstance(value, wanted) or (wanted is int and isinstance(value, bool)):
             raise TypeError
@@ -110,16 +112,16 @@ def _of_type(wanted: type) -> Callable[[Any], Any]:
     return check
 
 
-_text, _switch, _number = _of_type(str), _of_type(bool), _of_type(int)
-_object, _array = _of_type(dict), _of_type(list)
+_text, _switch, _number = _require_type(str), _require_type(bool), _require_type(int)
+_object, _array = _require_type(dict), _require_type(list)
 
 
-def _size(value: Any) -> int:
+def _read_size(value: Any) -> int:
     return parse_size_bytes(value) if isinstance(value, str) else _number(value)
 
 
-def _runtime_object(item: Any) -> RuntimeChoice:
-    """A program, or one of containerd's shims: the one for runc only names a program."""
+def _read_runtime(item: Any) -> RuntimeChoice:
+    """Read an entry of `runtimes`: a program, or containerd's shim for runc with its program."""
     shim = item.get("runtimeType")
     if shim and shim not in CONTAINERD_NAMES:
         raise InvalidArgument(f"runtimeType can't be {shim}: there is no containerd to run shims")
@@ -127,25 +129,25 @@ def _runtime_object(item: Any) -> RuntimeChoice:
     return RuntimeChoice(_text(path), tuple(item.get("runtimeArgs") or ()))
 
 
-def _ulimit_object(item: Any) -> tuple[int, int]:
+def _read_ulimit(item: Any) -> tuple[int, int]:
     known = {name.lower(): value for name, value in _object(item).items()}
     return _number(known["soft"]), _number(known["hard"])
 
 
-def _mirrors(entry: Any) -> tuple[str, ...]:
+def _read_mirrors(entry: Any) -> tuple[str, ...]:
     if _object(entry).keys() != {"mirrors"}:
         raise KeyError
     return tuple(map(_text, _array(entry["mirrors"])))
 
 
-def _texts(value: Any) -> dict[str, str]:
+def _read_texts(value: Any) -> dict[str, str]:
     for name, item in _object(value).items():
         if not isinstance(item, str):
             raise NotTextual(name, item)
     return dict(value)
 
 
-def _map_of(read: Callable[[Any], Any]) -> Callable[[Any], Any]:
+def _make_map_reader(read: Callable[[Any], Any]) -> Callable[[Any], Any]:
     return lambda value: {name: read(item) for name, item in _object(value).items()}
 
 
@@ -154,16 +156,16 @@ _FROM_JSON: dict[Kind, Callable[[Any], Any]] = {
     Kind.TEXT: _text,
     Kind.BOOLEAN: _switch,
     Kind.INTEGER: _number,
-    Kind.SIZE: _size,
+    Kind.SIZE: _read_size,
     Kind.LIST: lambda value: tuple(map(_text, _array(value))),
-    Kind.MAP: _texts,
-    Kind.SWITCHES: _map_of(_switch),
-    Kind.RUNTIMES: _map_of(_runtime_object),
+    Kind.MAP: _read_texts,
+    Kind.SWITCHES: _make_map_reader(_switch),
+    Kind.RUNTIMES: _make_map_reader(_read_runtime),
     Kind.POOLS: lambda value: tuple(
-        (_network(_text(item["base"])), _number(item["size"])) for item in _array(value)
+        (_normalize_network(_text(item["base"])), _number(item["size"])) for item in _array(value)
     ),
-    Kind.ULIMITS: _map_of(_ulimit_object),
-    Kind.OPTIONS: _map_of(_texts),
+    Kind.ULIMITS: _make_map_reader(_read_ulimit),
+    Kind.OPTIONS: _make_map_reader(_read_texts),
     Kind.BUILDER: builder_config,
-    Kind.REGISTRIES: _map_of(_mirrors),
+    Kind.REGISTRIES: _make_map_reader(_read_mirrors),
 }

@@ -1,8 +1,8 @@
-"""The only place that joins everything: builds the engine's graph, starts and stops its parts.
+"""Build the engine's graph of objects, and start and stop its parts.
 
-Parts start in the order in which they need each other and stop in reverse; each pushes its own
-stop right after its start. `Daemon` is entered once per process. The graph itself is written
-down by subject beside this file: storage, core, mechanisms, images, containers, building.
+Parts start in the order in which they need each other and stop in reverse; each pushes its own stop
+right after its start. `Daemon` is entered once per process. The graph itself is written down by
+subject beside this file: core, mechanisms, containers, images, building.
 """
 
 import json
@@ -105,12 +105,12 @@ class Daemon:
         containers = Containers(core, parts)
         await containers.restorer.restore()
         self._core, self._parts, self._containers = core, parts, containers
-        stack.push_async_callback(self._leave_containers)
+        stack.push_async_callback(self._stop_containers)
         self._swarm = SwarmSeat(
             self._instance.data_root / "swarm" / "state.json", workers, self._make_swarming
         )
         self._system = SystemInfo(
-            facts=await workers.run(self._facts),
+            facts=await workers.run(self._collect_facts),
             host=host_facts(),
             tally=lambda: count_objects(core.containers, storage.images),
             swarm=self._swarm.standing,
@@ -142,7 +142,9 @@ class Daemon:
             await self.complete()  # what it says of itself is the swarm's to say
 
     async def complete(self) -> None:
-        """Load what else the engine has, and let requests for it in."""
+        """Load the late parts of the engine, start the swarm, and serve their routes.
+        Idempotent.
+        """
         if self._rest is not None:
             return
         make_rest = await self._core.workers.run(_load_rest)
@@ -152,14 +154,14 @@ class Daemon:
         await self._swarm.start()
         self.server.add(self._rest.routes)
 
-    async def _leave_containers(self) -> None:
-        """Stop them when the machine goes down, too: what ends it would kill them."""
+    async def _stop_containers(self) -> None:
+        """Stop the containers, unless `live-restore` is on and the machine stays up."""
         config = self._config
         if not config.live_restore or await self._core.workers.run(is_machine_stopping):
             await self._containers.stopper.stop_all(config.shutdown_timeout)
 
     async def settle(self) -> None:
-        """Wait until all that was there before works again, the swarm's commands included."""
+        """Wait until a swarm that this node belongs to takes commands again."""
         await self._swarm.settle()
 
     async def _close_rest(self) -> None:
@@ -194,7 +196,7 @@ class Daemon:
         stack.push_async_callback(server.close)
         return metrics
 
-    def _facts(self) -> EngineFacts:
+    def _collect_facts(self) -> EngineFacts:
         config, instance, runtimes = self._config, self._instance, self._parts.runtimes
         userns = self._parts.remapping.userns
         known = runtimes.list()
@@ -229,11 +231,11 @@ class Daemon:
             ),
             experimental=config.experimental,
             live_restore=config.live_restore,
-            security_options=_security_options(config, remapped=userns is not None),
+            security_options=_list_security_options(config, remapped=userns is not None),
         )
 
     def reload(self, config: Config) -> None:
-        """Take over what may change at run time (SIGHUP). Raises UnknownRuntime."""
+        """Apply the settings that may change at run time (SIGHUP). Raises UnknownRuntime."""
         changed = [
             one
             for one in SETTINGS
@@ -245,7 +247,7 @@ class Daemon:
         self._containers.reconfigure(self._config)
         if self._rest is not None:
             self._rest.reconfigure(self._config)
-        facts = self._facts()
+        facts = self._collect_facts()
         self._system.reload(facts)
         attributes = {
             "name": self._system.info().Name,
@@ -260,14 +262,14 @@ class Daemon:
 
 
 def _load_rest() -> "MakeRest":
-    """Blocks: two modules of five are for this."""
+    """Import the late parts of the engine, two fifths of its modules. Blocks."""
     from sampan.daemon.completing import make_rest
 
     return make_rest
 
 
-def _security_options(config: Config, *, remapped: bool) -> tuple[str, ...]:
-    """As /info names what every container gets."""
+def _list_security_options(config: Config, *, remapped: bool) -> tuple[str, ...]:
+    """Return the security options that every container gets, as /info names them."""
     return (
         f"name=seccomp,profile={config.seccomp_profile or 'builtin'}",
         *(("name=userns",) if remapped else ()),
@@ -276,5 +278,5 @@ def _security_options(config: Config, *, remapped: bool) -> tuple[str, ...]:
 
 
 def _encode_list(values: Sequence[str]) -> str:
-    """As dockerd puts lists into attributes of events."""
+    """Encode a list as dockerd does in the attributes of events."""
     return json.dumps(list(values), separators=(",", ":"))

@@ -129,7 +129,7 @@ async def produced(
 
 
 class _Incoming:
-    """The thread's end of `consumed`: a file to read from. One writer on the loop, one reader."""
+    """The thread's end of `consumed`: a file to read from, which the event loop fills."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -143,7 +143,7 @@ class _Incoming:
         self._room.set()
 
     async def put(self, chunk: bytes) -> bool:
-        """Waits while the reader is behind; False when it has gone."""
+        """Add a chunk, waiting while the reader is behind; return False if the reader has gone."""
         await self._room.wait()
         with self._changed:
             self._chunks.append(chunk)
@@ -154,20 +154,20 @@ class _Incoming:
             return not self._abandoned
 
     def end(self, failure: BaseException | None = None) -> None:
-        """No more comes; with `failure` the reader gets that instead of an end."""
+        """End the stream; with `failure`, the reader gets that instead of the end."""
         with self._changed:
             self._ended = True
             self._failure = failure
             self._changed.notify()
 
     def abandon(self) -> None:
-        """On the loop, when the reader has gone: don't wait for it any more."""
+        """Stop waiting for the reader, which has gone. Call this on the event loop."""
         with self._changed:
             self._abandoned = True
         self._room.set()
 
     def read(self, size: int, /) -> bytes:
-        """Up to `size` bytes, at least one unless the stream has ended."""
+        """Return up to `size` bytes, waiting for at least one; b"" at the end of the stream."""
         with self._changed:
             while not self._chunks and not self._ended:
                 self._changed.wait()

@@ -9,7 +9,7 @@ Item = TypeVar("Item")
 
 
 class Subscription(Generic[Item]):
-    """An async iterator over what was published since `subscribe`; ends when the hub closes.
+    """An async iterator over the items published since `subscribe`, until the broadcaster closes.
 
     A reader that falls `limit` items behind loses the oldest; `lost` counts them.
     """
@@ -46,7 +46,7 @@ class Broadcaster(Generic[Item]):
         self._subscriptions: set[Subscription[Item]] = set()
 
     def __len__(self) -> int:
-        """How many listen."""
+        """Return the number of subscribers."""
         return len(self._subscriptions)
 
     def publish(self, item: Item) -> None:

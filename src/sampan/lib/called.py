@@ -1,4 +1,4 @@
-"""By which name this program was called.
+"""The name by which this program was called.
 
 With `ln -s sampan docker` scripts read what they know from Docker: `docker --version`, usage lines,
 "Cannot connect to the Docker daemon".

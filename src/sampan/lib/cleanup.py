@@ -1,4 +1,4 @@
-"""Undo that survives cancellation: shielded, capped in time, logged; and its blocking twin."""
+"""Run undo steps so that neither cancellation nor a failure keeps the others from running."""
 
 import asyncio
 import logging
@@ -12,9 +12,9 @@ log = logging.getLogger(__name__)
 
 
 async def shielded(action: Callable[[], Awaitable[object]], *, what: str) -> None:
-    """Await `action()` even if the caller is being cancelled; at most 10 s; failures are logged.
+    """Await `action()` even if the caller is being cancelled, for 10 s at most; log a failure.
 
-    What hangs in a thread then, as an unmount may, can't be ended: it is left to itself.
+    Work that still hangs in a thread then, as an unmount may, is left running.
     """
     work = asyncio.ensure_future(_act(action, what))
     await finish(asyncio.ensure_future(asyncio.wait([work], timeout=LIMIT_S)))
@@ -31,7 +31,7 @@ async def _act(action: Callable[[], Awaitable[object]], what: str) -> None:
 
 
 def attempt(action: Callable[..., object], *args: object, what: str) -> None:
-    """Call `action`; a failure is logged and keeps no other undo from being done."""
+    """Call `action`, and log its failure instead of raising it."""
     try:
         action(*args)
     except Exception:

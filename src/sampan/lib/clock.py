@@ -17,12 +17,12 @@ class Clock(Protocol):
     async def sleep(self, duration_ns: int) -> None: ...
 
     async def sleep_until(self, moment_ns: int) -> None:
-        """Returns at once when that moment has passed."""
+        """Sleep until a moment; return at once if it has passed."""
         ...
 
 
 class SystemClock:
-    """The machine's own."""
+    """The machine's real clock."""
 
     def now_ns(self) -> int:
         return time.time_ns()

@@ -36,8 +36,8 @@ else:
     class KW_ONLY:  # noqa: N801 - the standard library's name
         """`_: KW_ONLY`: the fields after it are given by name."""
 
-    class _Told:
-        """A field whose declaration tells `fields` something."""
+    class _Field:
+        """A field with the metadata of its declaration."""
 
         __slots__ = ("metadata", "name", "plain")
 
@@ -54,13 +54,13 @@ else:
         init: bool = True,
     ) -> Any:
         plain = msgspec.field(default=default, default_factory=default_factory)
-        return plain if metadata is None else _Told(plain, metadata)
+        return plain if metadata is None else _Field(plain, metadata)
 
-    def fields(record: Any) -> tuple[_Told, ...]:
-        """Those of a record or of its class, in their order."""
+    def fields(record: Any) -> tuple[_Field, ...]:
+        """Return the fields of a record or of its class, in their order."""
         found = []
         for name in record.__struct_fields__:
-            one = record.__told__.get(name) or _Told(None, _NOTHING)
+            one = record.__declared__.get(name) or _Field(None, _NOTHING)
             one.name = name
             found.append(one)
         return tuple(found)
@@ -78,10 +78,10 @@ else:
             members = dict(plain.__dict__)
             for name in ("__dict__", "__weakref__"):
                 members.pop(name, None)
-            told = {name: one for name, one in members.items() if isinstance(one, _Told)}
-            for name, one in told.items():
+            declared = {name: one for name, one in members.items() if isinstance(one, _Field)}
+            for name, one in declared.items():
                 members[name] = one.plain
-            members["__told__"] = told
+            members["__declared__"] = declared
             if not repr:
                 members["__repr__"] = object.__repr__
             bases = tuple(base for base in plain.__bases__ if base is not object)

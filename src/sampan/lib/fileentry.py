@@ -1,4 +1,4 @@
-"""A file of a file system as the entry of an archive. Pure: from what stat said."""
+"""Make the tar entry for a file from its stat result. Pure."""
 
 import os
 import stat
@@ -18,7 +18,7 @@ _DEVICES = frozenset({Kind.CHARACTER, Kind.BLOCK_DEVICE})
 
 
 def kind_of(found: os.stat_result) -> Kind | None:
-    """None: a socket, which is of no use without its listener."""
+    """Return the file's type as a tar entry has it, or None for a socket."""
     return _KINDS.get(stat.S_IFMT(found.st_mode))
 
 
@@ -32,7 +32,7 @@ def entry_of(
     owner: tuple[int, int] | None = None,
     in_seconds: bool = False,
 ) -> Entry:
-    """`owner` stands for the file's own; `in_seconds` leaves out fractions of its time."""
+    """Return the file's tar entry. `owner` replaces its uid and gid; `in_seconds` cuts its time."""
     uid, gid = owner or (found.st_uid, found.st_gid)
     rdev = found.st_rdev
     return Entry(

@@ -45,10 +45,10 @@ class GitFailed(Unavailable):
 
 
 class Git:
-    """Runs in `folder`; `home` takes the place of the user's. `settings` are `name=value`.
+    """Runs git in `folder`, with `home` as the user's home. `settings` are `name=value`.
 
-    `config_file` is for what the other end of a local fetch must know, too (it hears no settings),
-    and for secrets (arguments can be seen by everybody). `agent` is the socket of an ssh agent.
+    `config_file` is for settings that the other end of a local fetch needs too, and for secrets,
+    since everybody can see arguments. `agent` is the socket of an ssh agent.
     """
 
     def __init__(
@@ -67,12 +67,12 @@ class Git:
         ssh = ssh_command or _compose_ssh(home)
         chosen = [*_SETTINGS, f"core.sshCommand={ssh}", *allowed, *settings]
         self._settings = [word for setting in chosen for word in ("-c", setting)]
-        self._environment = _environment(home, protocols, config_file)
+        self._environment = _make_environment(home, protocols, config_file)
         if agent is not None:
             self._environment["SSH_AUTH_SOCK"] = str(agent)
 
     async def run(self, *arguments: str) -> str:
-        """Standard output. Raises GitMissing, GitFailed with what git says."""
+        """Run a git command and return its standard output. Raises GitMissing and GitFailed."""
         try:
             process = await asyncio.create_subprocess_exec(
                 "git",
@@ -101,12 +101,12 @@ class Git:
 
 
 def _compose_ssh(home: Path) -> str:
-    """New hosts are written down in `home`, and forgotten with it."""
+    """Return the ssh command for git, which records new hosts only in `home`."""
     known = f'"{home}/known_hosts" ~/.ssh/known_hosts'
     return f"{_SSH} {shlex.quote(f'-oUserKnownHostsFile={known}')}"
 
 
-def _environment(home: Path, protocols: Sequence[str], config_file: str) -> dict[str, str]:
+def _make_environment(home: Path, protocols: Sequence[str], config_file: str) -> dict[str, str]:
     return {
         **{name: value for name, value in os.environ.items() if _PASSED_ON.fullmatch(name)},
         "HOME": str(home),

@@ -24,9 +24,10 @@ _STARS = frozenset({STAR, ANY, FOLDERS})
 
 
 def match_parts(parts: Sequence[str], *, below: bool = False) -> Matcher:
-    """Whether a whole name matches; with `below` also names under one that does.
+    """Return a function that tells whether a whole name matches a pattern.
 
-    `parts` are regular expressions of one character each, and the three stars.
+    `parts` are regular expressions of one character each, and STAR, ANY and FOLDERS. With `below`,
+    names under a matching folder match too.
     """
     whole = re.compile("".join(parts) + (r"(?:/.*)?" if below else ""), re.DOTALL)
     if sum(part in _STARS for part in parts) <= _FEW_STARS:
@@ -39,7 +40,7 @@ def match_parts(parts: Sequence[str], *, below: bool = False) -> Matcher:
 
 @dataclass(slots=True)
 class Positions:
-    """Masks of positions; `moves` and `stays` are made per character, when it is first met."""
+    """A pattern as bit masks of positions. `moves` is filled for each character when first met."""
 
     elements: list[re.Pattern[str] | None] = field(default_factory=list)
     narrow: int = 0  # loops on all but "/"
@@ -62,25 +63,28 @@ class Positions:
 
     def match(self, name: str, *, below: bool) -> bool:
         accepting = 1 << len(self.elements)
-        present = self._settled(1)
+        present = self._follow_skips(1)
         for char in name:
             if below and char == "/" and present & accepting:
                 return True
             stays = present & (self.wide if char == "/" else self.wide | self.narrow)
-            present = self._settled((present & self._moves(char)) << 1 | stays)
+            present = self._follow_skips((present & self._find_moves(char)) << 1 | stays)
             if not present:
                 return False
         return bool(present & accepting)
 
-    def _settled(self, present: int) -> int:
-        """With the positions that need no character. Two skips may follow each other."""
+    def _follow_skips(self, present: int) -> int:
+        """Add the positions that are reached without a character. Two skips may follow each
+        other.
+        """
         while (skipping := present & self.skips) and (
             more := (skipping << 1 | skipping << 2) & ~present
         ):
             present |= more
         return present
 
-    def _moves(self, char: str) -> int:
+    def _find_moves(self, char: str) -> int:
+        """Return the mask of the positions whose element matches `char`."""
         known = self.moves.get(char)
         if known is None:
             known = sum(

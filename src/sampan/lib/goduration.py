@@ -20,7 +20,7 @@ _PART = late(r"(\d*)(?:\.(\d*))?([a-zµμ]+)")
 
 
 def parse_duration_ns(text: str, units_ns: Mapping[str, int] = UNITS_NS) -> int:
-    """Go's time.ParseDuration ("1h30m", "-1.5s"). Raises ValueError."""
+    """Parse a duration as Go's time.ParseDuration does ("1h30m", "-1.5s"). Raises ValueError."""
     rest = text.lstrip("+-")
     if rest == "0":
         return 0
@@ -37,22 +37,22 @@ def parse_duration_ns(text: str, units_ns: Mapping[str, int] = UNITS_NS) -> int:
 
 
 def format_duration(duration_ns: int) -> str:
-    """Go's Duration.String: "0s", "1.5s", "1m0s", "2h3m4s", "300ms"."""
+    """Format a duration as Go does: "0s", "1.5s", "1m0s", "2h3m4s", "300ms"."""
     if duration_ns == 0:
         return "0s"
     sign, rest = ("-", -duration_ns) if duration_ns < 0 else ("", duration_ns)
     if rest < NANOS:
         unit = next(name for name in ("ms", "µs", "ns") if rest >= UNITS_NS[name])
-        return f"{sign}{_decimal(rest, UNITS_NS[unit])}{unit}"
+        return f"{sign}{_format_decimal(rest, UNITS_NS[unit])}{unit}"
     minutes, seconds_ns = divmod(rest, 60 * NANOS)
-    text = f"{_decimal(seconds_ns, NANOS)}s"
+    text = f"{_format_decimal(seconds_ns, NANOS)}s"
     if minutes:
         hours, minutes = divmod(minutes, 60)
         text = f"{hours}h{minutes}m{text}" if hours else f"{minutes}m{text}"
     return sign + text
 
 
-def _decimal(value: int, unit: int) -> str:
+def _format_decimal(value: int, unit: int) -> str:
     whole, fraction = divmod(value, unit)
     if not fraction:
         return str(whole)

@@ -4,7 +4,7 @@ import math
 
 
 def format_float(value: float, least: int = -4, most: int = 6) -> str:
-    """With an exponent below `least` and from `most` on."""
+    """Format a float as Go's %g: with an exponent if that is below `least` or at least `most`."""
     if not math.isfinite(value):
         return {"inf": "+Inf", "-inf": "-Inf"}.get(str(value), "NaN")
     text = repr(value)

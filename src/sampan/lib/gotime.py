@@ -24,7 +24,7 @@ def now_ns() -> int:
 
 
 def format_ns(moment_ns: int, *, fixed: bool = False) -> str:
-    """RFC3339Nano: trailing zeros of the fraction cut off, or kept all nine with `fixed`."""
+    """Format a moment as RFC 3339 in UTC; with `fixed` the fraction keeps all nine digits."""
     if moment_ns == 0:
         return ZERO
     seconds, fraction = divmod(moment_ns, NANOS)
@@ -38,7 +38,7 @@ def format_ns(moment_ns: int, *, fixed: bool = False) -> str:
 
 
 def parse_ns(text: str) -> int:
-    """Inverse of `format_ns`; also takes shorter forms and offsets. Raises ValueError."""
+    """Parse an RFC 3339 time, also a shortened one or one with an offset. Raises ValueError."""
     if text in {"", ZERO}:
         return 0
     match = _RFC3339.fullmatch(text)
@@ -63,7 +63,7 @@ def parse_ns(text: str) -> int:
 
 
 def parse_moment_ns(text: str, *, now: int | None = None) -> int:
-    """`since` and `until`: Unix seconds[.nanos], RFC 3339, or a duration back from now."""
+    """Parse a `since` or `until`: Unix seconds[.nanos], RFC 3339, or a duration before now."""
     if re.fullmatch(r"\d+(\.\d{1,9})?", text):
         seconds, _, fraction = text.partition(".")
         return int(seconds) * NANOS + int(fraction.ljust(9, "0") if fraction else 0)

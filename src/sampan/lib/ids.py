@@ -12,7 +12,7 @@ SHORT = 12
 
 
 def random_id() -> str:
-    """64 hexadecimal digits; the first 12 aren't all decimal (a numeric hostname confuses)."""
+    """Return 64 random hexadecimal digits. The first 12, a hostname, are never all decimal."""
     while True:
         found = secrets.token_hex(32)
         if not found[:SHORT].isdecimal():
@@ -20,5 +20,5 @@ def random_id() -> str:
 
 
 def short(identifier: str) -> str:
-    """The first 12 digits, with a `sha256:` prefix cut off first."""
+    """Return the first 12 digits of an id, without a `sha256:` prefix."""
     return identifier.removeprefix("sha256:")[:SHORT]

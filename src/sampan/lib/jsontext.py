@@ -20,7 +20,7 @@ _CONSTANTS = {"NaN": float("nan"), "Infinity": float("inf"), "-Infinity": float(
 
 
 class _Context:
-    """What `_json.make_scanner` reads its settings from."""
+    """The settings of `_json.make_scanner`."""
 
     strict = False
     object_hook = None
@@ -50,7 +50,7 @@ def _skip_blank(text: str, start: int) -> int:
 
 
 def decode(data: bytes | str) -> Any:
-    """The one JSON value in `data`. Raises NotJson."""
+    """Parse the one JSON value in `data`. Raises NotJson."""
     text = data if isinstance(data, str) else data.decode("utf-8", "replace")
     try:
         value, end = _scan(text, _skip_blank(text, 0))
@@ -62,20 +62,20 @@ def decode(data: bytes | str) -> Any:
 
 
 def decode_stream(chunks: Iterator[bytes]) -> Iterator[Any]:
-    """JSON values one after another, whatever the chunks' boundaries; each as soon as complete.
+    """Yield the JSON values in a stream, wherever its chunks are cut.
 
-    A value is complete at a line end (engines end each with one) or at the end of the stream.
+    A value is yielded at the next line end (engines end each with one) or at the end of the stream.
     """
     pending = b""
     for chunk in chunks:
         pending += chunk
         while (newline := pending.find(b"\n")) >= 0:
             line, pending = pending[:newline], pending[newline + 1 :]
-            yield from _values(line)
-    yield from _values(pending)
+            yield from _decode_line(line)
+    yield from _decode_line(pending)
 
 
-def _values(line: bytes) -> Iterator[Any]:
+def _decode_line(line: bytes) -> Iterator[Any]:
     text = line.decode("utf-8", "replace")
     position = _skip_blank(text, 0)
     while position < len(text):
@@ -87,15 +87,15 @@ def _values(line: bytes) -> Iterator[Any]:
         position = _skip_blank(text, position)
 
 
-def _unencodable(value: object) -> Any:
+def _refuse_value(value: object) -> Any:
     raise TypeError(f"{type(value).__name__} has no JSON form")
 
 
 def encode(value: object, *, sort_keys: bool = False, escape_html: bool = False) -> str:
-    """Compact JSON as Go's encoding/json writes it."""
+    """Return compact JSON, as Go's encoding/json writes it."""
     encoder = _json.make_encoder(
         None,
-        _unencodable,
+        _refuse_value,
         _json.encode_basestring,
         None,
         ":",
@@ -111,7 +111,7 @@ def encode(value: object, *, sort_keys: bool = False, escape_html: bool = False)
 
 
 def encode_indented(value: object, indent: str = "    ", prefix: str = "") -> str:
-    """Like `encode`, one member a line (Go's json.Indent)."""
+    """Return JSON with one member on each line, as Go's json.Indent does."""
     inner = prefix + indent
     if isinstance(value, dict) and value:
         members = (

@@ -9,7 +9,7 @@ from typing import Any
 
 
 class LatePattern:
-    """Has what a compiled pattern has, and gets it from one."""
+    """A stand-in for a compiled pattern, which compiles it when an attribute is first used."""
 
     def __init__(self, *given: Any) -> None:
         self._given = given
@@ -21,5 +21,5 @@ class LatePattern:
 
 
 def late(pattern: str, flags: int = 0) -> re.Pattern[str]:
-    """For its methods only: functions of `re` don't take it."""
+    """Return a pattern that is compiled at its first use. Functions of `re` don't take it."""
     return LatePattern(pattern, flags)  # type: ignore[return-value]  # has the same methods

@@ -22,14 +22,14 @@ LEVELS = {
 
 
 class OneLine(logging.Formatter):
-    """What a record says stays on its line."""
+    """Formats a record as one line of text, with a traceback indented below it."""
 
     def __init__(self) -> None:
         super().__init__(
             "%(asctime)s.%(msecs)03d %(levelname)s %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S"
         )
 
-    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name - logging's name
+    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
         return escape(super().formatMessage(record))
 
     def formatException(  # noqa: N802 - logging's name
@@ -41,7 +41,7 @@ class OneLine(logging.Formatter):
 
 
 class JsonLine(logging.Formatter):
-    """An object a line, with dockerd's keys."""
+    """Formats a record as one line of JSON, with dockerd's keys."""
 
     def format(self, record: logging.LogRecord) -> str:
         moment = datetime.fromtimestamp(record.created, UTC).isoformat().replace("+00:00", "Z")
@@ -61,14 +61,14 @@ def configure(level: str, form: str = "text") -> None:
 
 
 def escape(text: str) -> str:
-    """Printable: line breaks and other control characters as Python writes them in a string."""
+    """Replace line breaks and other control characters by Python's escapes."""
     if text.isprintable():
         return text
     return "".join(one if one.isprintable() else repr(one)[1:-1] for one in text)
 
 
 def fields(event: str, **facts: object) -> str:
-    """`event key=value ...`; values with blanks or control characters are quoted."""
+    """Format a log message as `event key=value ...`, quoting values that need it."""
     parts = [event]
     for key, value in facts.items():
         text = str(value)

@@ -1,11 +1,11 @@
-"""Programs and libraries that aren't Python's: what each is for, and which package has it.
+"""The one list of the programs and libraries that Sampan needs, with their distribution packages.
 
-The one list of them. Whoever misses one raises its own error with `hint` of the entry here, and
-`sampan setup` goes through `NEEDS`. What scripts/setup installs for running (it can't import this:
-no Python is there yet) are Debian's packages of the entries that are `basic`; a test compares.
+Code that misses one raises its own error with the entry's `hint`, and `sampan setup` goes through
+`NEEDS`. scripts/setup can't import this list, as no Python is there yet: it names Debian's packages
+of the `basic` entries itself, and a test compares the two.
 
-Packages are by family of distributions, the name of the family being its package program: apt
-(Debian, Ubuntu), dnf (Fedora and relatives), apk (Alpine). No entry: that family has none.
+Packages are listed by family of distributions, named after its package manager: apt (Debian,
+Ubuntu), dnf (Fedora and relatives), apk (Alpine). A family without an entry has no such package.
 """
 
 import shutil
@@ -31,7 +31,7 @@ _INSTALL = {
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """`programs`: one of them is enough, the first that is there is taken. `library`: a soname."""
+    """A needed program or library. The first of `programs` that is found is taken."""
 
     name: str
     why: str
@@ -43,23 +43,23 @@ class Need:
     basic: bool = False  # scripts/setup installs it
 
     def find(self) -> str:
-        """The path of the program; "" if there is none."""
+        """Return the program's path, or "" if it isn't installed."""
         return next(filter(None, map(shutil.which, self.programs)), "")
 
     def hint(self, release: Path = OS_RELEASE) -> str:
-        """How to get it on this machine."""
+        """Return advice on how to install it on this machine."""
         command = install_command([self], family(release))
         return f"install it: {' '.join(command)}" if command else f"install {self.name}"
 
 
-def _same(name: str) -> dict[str, str]:
+def _name_everywhere(name: str) -> dict[str, str]:
     return {"apt": name, "dnf": name, "apk": name}
 
 
 RUNTIME = Need(
     "crun",
     "OCI runtime: starts containers (runc does, too, in twice the time)",
-    _same("crun"),
+    _name_everywhere("crun"),
     programs=("crun", "runc"),
     required=True,
     basic=True,
@@ -75,7 +75,7 @@ NFTABLES = Need(
 NFT = Need(
     "nft",
     "to look at the rules by hand",
-    _same("nftables"),
+    _name_everywhere("nftables"),
     programs=("nft",),
     basic=True,
 )
@@ -88,14 +88,14 @@ SECCOMP = Need(
 INIT = Need(
     "tini",
     "run --init",
-    _same("tini"),
+    _name_everywhere("tini"),
     programs=("docker-init", "tini-static", "tini"),
     basic=True,
 )
 CERTIFICATES = Need(
     "ca-certificates",
     "registries by HTTPS",
-    _same("ca-certificates"),
+    _name_everywhere("ca-certificates"),
     basic=True,
 )
 PS = Need(
@@ -115,7 +115,13 @@ JOURNALCTL = Need(
     "reading logs of the driver journald (a part of systemd)",
     programs=("journalctl",),
 )
-GIT = Need("git", "builds from repositories", _same("git"), programs=("git",), area="builds, hub")
+GIT = Need(
+    "git",
+    "builds from repositories",
+    _name_everywhere("git"),
+    programs=("git",),
+    area="builds, hub",
+)
 SSH = Need(
     "ssh",
     "repositories by ssh, keys of build --ssh",
@@ -192,7 +198,7 @@ NEEDS = (
 
 
 def family(release: Path = OS_RELEASE) -> str:
-    """apt, dnf or apk, by os-release(5); "" for others."""
+    """Return this distribution's package manager by os-release(5): apt, dnf, apk or ""."""
     try:
         rows = release.read_text().splitlines()
     except OSError:
@@ -203,12 +209,12 @@ def family(release: Path = OS_RELEASE) -> str:
 
 
 def packages(needs: Iterable[Need], of_family: str) -> list[str]:
-    """Each once, in order."""
+    """Return the names of the packages for `needs`, each once, in order."""
     found = (need.packages.get(of_family, "") for need in needs)
     return list(dict.fromkeys(filter(None, found)))
 
 
 def install_command(needs: Iterable[Need], of_family: str) -> list[str]:
-    """Empty where nothing is known to install."""
+    """Return the command that installs `needs`; it is empty if no package is known."""
     names = packages(needs, of_family)
     return [*_INSTALL[of_family], *names] if names else []

@@ -14,13 +14,13 @@ LEAST_TEXT = 24
 
 
 def option_head(name: str, short: str, kind: str) -> str:
-    """`kind` is the word for the value, "" for a switch."""
+    """Format an option as `-s, --name kind`; `kind` is "" for a switch."""
     head = f"  -{short}, --{name}" if short else f"      --{name}"
     return f"{head} {kind}".rstrip()
 
 
 def option_lines(entries: Sequence[tuple[str, str]]) -> list[str]:
-    """`entries` are heads and explanations, in order."""
+    """Lay out pairs of option and explanation in two columns."""
     column = max((len(head) for head, _ in entries), default=0) + 3
     lines = []
     for head, text in entries:
@@ -31,7 +31,7 @@ def option_lines(entries: Sequence[tuple[str, str]]) -> list[str]:
 
 
 def wrap(text: str, width: int) -> list[str]:
-    """Lines of at most `width`; line breaks of the text stay."""
+    """Break a text into lines of at most `width`, keeping its own line breaks."""
     lines: list[str] = []
     for paragraph in text.split("\n"):
         lines += _fill(paragraph.split(" "), width)

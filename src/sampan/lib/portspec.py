@@ -13,7 +13,7 @@ MAX_PORT = 65535
 
 
 class BadPort(InvalidArgument):
-    """The message is Docker's."""
+    """A published port can't be parsed. The message is Docker's."""
 
 
 class Published:
@@ -29,7 +29,7 @@ class Published:
 
 
 def parse_published(spec: str) -> list[Published]:
-    """In the order of the ports. Raises BadPort."""
+    """Parse a `-p` value into one entry for each container port, in order. Raises BadPort."""
     *before, container = spec.split(":")
     host = before.pop() if before else ""
     address = _read_address(":".join(before))
@@ -71,7 +71,7 @@ def _read_named(text: str, word: str) -> tuple[int, int]:
 
 
 def read_range(text: str) -> tuple[int, int]:
-    """`80` or `80-90`. Raises ValueError with Go's words."""
+    """Parse `80` or `80-90` into the first and last port. Raises ValueError with Go's words."""
     first, dash, last = text.partition("-")
     low = _read_port(first)
     high = _read_port(last) if dash else low

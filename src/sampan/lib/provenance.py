@@ -1,8 +1,8 @@
-"""Which source this program is, and since when it is here: what `version` shows.
+"""The commit and the build time that `version` shows.
 
 From a checkout the commit is what its HEAD names, read from git's own files; an installed package
-has no checkout around it and says "unknown". Files come to their place when a package is installed
-or a checkout made: that is the time shown as "Built". Python has no other moment of building.
+has no checkout around it and says "unknown". "Built" is the time at which the package's files were
+installed or checked out.
 
     .git                 a folder, or in a worktree a file: "gitdir: PATH"
       HEAD               a commit, or "ref: refs/heads/..."
@@ -20,15 +20,15 @@ _PACKAGE = Path(__file__).parents[1]
 
 
 def commit(package: Path = _PACKAGE) -> str:
-    """Short, as `docker version` has it."""
+    """Return the checkout's short commit id, or "unknown" for an installed package."""
     try:
-        return (_head(package.parents[1] / ".git") or UNKNOWN)[:SHORT]
+        return (_read_head(package.parents[1] / ".git") or UNKNOWN)[:SHORT]
     except OSError:
         return UNKNOWN
 
 
 def built(package: Path = _PACKAGE) -> str:
-    """RFC 3339, or "" when the file system doesn't say."""
+    """Return when the program's files were written, as RFC 3339, or "" if that is unknown."""
     try:
         seconds = int((package / "__init__.py").stat().st_mtime)
     except OSError:
@@ -37,7 +37,7 @@ def built(package: Path = _PACKAGE) -> str:
 
 
 def stamp(package: Path = _PACKAGE) -> tuple[int, int]:
-    """Another one after the program's files were replaced by an upgrade."""
+    """Return a value that changes when an upgrade replaces the program's files."""
     try:
         found = (package / "__init__.py").stat()
     except OSError:  # in the middle of one
@@ -45,7 +45,7 @@ def stamp(package: Path = _PACKAGE) -> tuple[int, int]:
     return found.st_ino, found.st_mtime_ns
 
 
-def _head(git: Path) -> str:
+def _read_head(git: Path) -> str:
     if git.is_file():
         git = git.parent / git.read_text().removeprefix("gitdir:").strip()
     head = (git / "HEAD").read_text().strip()

@@ -1,4 +1,4 @@
-"""Which proxy a request goes through: HTTP_PROXY and its kin, as Go's programs read them.
+"""Choose a request's proxy from HTTP_PROXY, HTTPS_PROXY and NO_PROXY, as Go's programs do.
 
 Docker's users write these for Go (golang.org/x/net/http/httpproxy), whose rules are wider than
 curl's or Python's. A proxy may lack its scheme (`proxy:3128`). Entries of NO_PROXY, whatever their
@@ -11,7 +11,7 @@ case:
     .corp.example     names below it only, as *.corp.example
     reg.corp:5000     any of these (but a network) with a port counts for that port only
 
-Loopback is never proxied. Values are read once, by whoever knows the environment.
+Loopback is never proxied.
 """
 
 import ipaddress
@@ -24,14 +24,14 @@ _PORTS = {"http": "80", "https": "443"}
 
 @dataclass(frozen=True, slots=True)
 class Proxies:
-    """The variables' values as they are."""
+    """The values of the three proxy variables."""
 
     http: str = ""
     https: str = ""
     no_proxy: str = ""
 
     def find(self, url: str) -> str | None:
-        """The proxy's URL for a request to `url`; None: ask the server itself."""
+        """Return the URL of the proxy for a request to `url`, or None for a direct connection."""
         parts = urlsplit(url)
         proxy = self.https if parts.scheme == "https" else self.http
         host, port = split_port(parts.netloc.rpartition("@")[2])
@@ -41,16 +41,16 @@ class Proxies:
 
 
 def read_proxies(environment: Mapping[str, str]) -> Proxies:
-    """Upper case first, as Go."""
+    """Read the proxy variables; upper-case names win, as in Go."""
 
-    def value(name: str) -> str:
+    def read(name: str) -> str:
         return environment.get(name, "") or environment.get(name.lower(), "")
 
-    return Proxies(value("HTTP_PROXY"), value("HTTPS_PROXY"), value("NO_PROXY"))
+    return Proxies(read("HTTP_PROXY"), read("HTTPS_PROXY"), read("NO_PROXY"))
 
 
 def split_port(authority: str) -> tuple[str, str]:
-    """`host:port` into its parts, either maybe empty; IPv6 addresses lose their brackets."""
+    """Split `host:port`; either part may be empty, and an IPv6 address loses its brackets."""
     if authority.startswith("["):
         host, _, rest = authority[1:].partition("]")
         return host, rest.removeprefix(":")
@@ -61,7 +61,7 @@ def split_port(authority: str) -> tuple[str, str]:
 
 
 def _is_exempt(no_proxy: str, host: str, port: str) -> bool:
-    address = _address(host)
+    address = _parse_address(host)
     if host == "localhost" or (address is not None and address.is_loopback):
         return True
     entries = (entry.strip().lower() for entry in no_proxy.split(","))
@@ -71,27 +71,28 @@ def _is_exempt(no_proxy: str, host: str, port: str) -> bool:
 def _covers(
     entry: str, host: str, port: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address | None
 ) -> bool:
+    """Return whether one entry of NO_PROXY applies to the host and port."""
     if entry == "*":
         return True
     if "/" in entry:
-        return address is not None and _holds(entry, address)
+        return address is not None and _is_in_network(entry, address)
     name, only_port = split_port(entry)
     if not name or only_port not in {"", port}:
         return False
-    if literal := _address(name):
+    if literal := _parse_address(name):
         return literal == address
     name = name.removeprefix("*")
     return host.endswith(name) if name.startswith(".") else f".{host}".endswith(f".{name}")
 
 
-def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+def _parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     try:
         return ipaddress.ip_address(text)
     except ValueError:
         return None
 
 
-def _holds(network: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+def _is_in_network(network: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
     try:
         return address in ipaddress.ip_network(network, strict=False)
     except ValueError:

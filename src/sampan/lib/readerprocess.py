@@ -32,7 +32,7 @@ _PDEATHSIG = 1
 
 
 class NotRead(DataLoss):
-    """The reader has found no answer."""
+    """The reader's process has failed, or has exceeded a limit."""
 
 
 async def run_reader(
@@ -78,7 +78,7 @@ def _feed(file: BinaryIO, feed: Callable[[BinaryIO], None] | None) -> None:
 
 
 def serve_reader(work: Callable[[], object]) -> None:
-    """Write what `work` returns to standard output, or end with the reason why it can't."""
+    """Limit this process, run `work` and print its result as JSON; or exit with the reason."""
     ctypes.CDLL(None).prctl(_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     with suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")

@@ -23,7 +23,7 @@ TYPE_CHECKING = False
 
 @dataclass_transform()
 class Record:
-    """The base of all; keywords of a subclass: `frozen`, `kw_only`."""
+    """The base class of records. A subclass may give the keywords `frozen` and `kw_only`."""
 
     __fields__: ClassVar[tuple[str, ...]] = ()
     __defaults__: ClassVar[Mapping[str, Any]] = {}
@@ -50,7 +50,7 @@ class Record:
                 more = _name_values(cls, values, more)
             found.update(more)
             if len(found) != len(cls.__fields__) or not cls.__required__ <= more.keys():
-                raise TypeError(_complaint(cls, more))
+                raise TypeError(_describe_mismatch(cls, more))
 
         def __setattr__(self, name: str, value: object) -> None:
             if self.__frozen__ or name not in self.__fields__:
@@ -77,17 +77,17 @@ def _name_values(
     return {**dict(zip(names, values, strict=True)), **more}
 
 
-def _complaint(cls: type[Record], given: Mapping[str, object]) -> str:
+def _describe_mismatch(cls: type[Record], given: Mapping[str, object]) -> str:
     missing = sorted(cls.__required__ - given.keys())
     unknown = sorted(given.keys() - set(cls.__fields__))
     return f"{cls.__name__}: missing fields {missing}, unknown fields {unknown}"
 
 
 def replace(record: T, **changes: object) -> T:
-    """A copy with other values in some fields."""
+    """Return a copy of the record with some fields changed."""
     return type(record)(**{**record.__dict__, **changes})
 
 
 def defaults(kind: type[Record]) -> list[tuple[str, Any]]:
-    """The names of the fields in their order, each with its default (None: it has none)."""
+    """Return the fields' names in order, each with its default, or None if it has none."""
     return [(name, kind.__defaults__.get(name)) for name in kind.__fields__]

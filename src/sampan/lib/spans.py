@@ -1,4 +1,4 @@
-"""How long the steps of one operation take: debug lines that scripts/run-breakdown reads.
+"""Timings of an operation's steps, as debug lines that scripts/run-breakdown reads.
 
     span what=start.network begin_s=5123.004871 took_ms=3.214
 
@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 
 @contextmanager
 def span(what: str) -> Iterator[None]:
-    """The time of the block, however it ends."""
+    """Log how long the block takes, however it ends."""
     begun_s = time.perf_counter()
     try:
         yield
@@ -27,6 +27,7 @@ def span(what: str) -> Iterator[None]:
 
 
 def note(what: str, begun_s: float, ended_s: float) -> None:
+    """Log a span that the caller has timed."""
     took_ms = (ended_s - begun_s) * 1000
     if log.isEnabledFor(logging.DEBUG):
         log.debug(fields("span", what=what, begin_s=f"{begun_s:.6f}", took_ms=f"{took_ms:.3f}"))

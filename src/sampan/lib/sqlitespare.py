@@ -1,8 +1,8 @@
-"""Room inside a SQLite database, so that things can be removed while the disk is full.
+"""Reserve room inside a SQLite database, so that things can be removed while the disk is full.
 
-The log's blocks are reserved, and the file has free pages, or else the log couldn't be written back
-to it and would have to grow. SQLite takes both again and again and never gives them back while the
-database is open.
+The write-ahead log's blocks are reserved, and the database keeps free pages: without them the log
+couldn't be written back and would have to grow. SQLite reuses both, and never gives them back while
+the database is open.
 """
 
 import os
@@ -17,7 +17,10 @@ PAGE_BYTES = 4096
 
 
 def keep_spare_pages(connection: sqlite3.Connection) -> None:
-    """Outside of a transaction, and with nobody else writing."""
+    """Add free pages to the database if it has too few.
+
+    Call this outside of a transaction, while nobody else writes.
+    """
     run = connection.execute
     if run("PRAGMA freelist_count").fetchone()[0] >= SPARE_PAGES // 2:
         return
@@ -34,8 +37,9 @@ def keep_spare_pages(connection: sqlite3.Connection) -> None:
 
 
 def reserve_log(path: Path) -> None:
-    """Give the log of an open database its blocks now. SQLite takes what lies behind the newest
-    entry for no entry."""
+    """Allocate the disk blocks of an open database's write-ahead log; SQLite ignores the
+    padding.
+    """
     log = os.open(f"{path}-wal", os.O_RDWR | os.O_CLOEXEC)
     try:
         with suppress(OSError):  # full already, or a file system that can't

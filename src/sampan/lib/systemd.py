@@ -1,4 +1,4 @@
-"""Telling systemd how a service of ours is doing (sd_notify's protocol)."""
+"""Report a service's state to systemd (sd_notify's protocol)."""
 
 import logging
 import os
@@ -10,7 +10,7 @@ log = logging.getLogger(__name__)
 
 
 def notify(state: str) -> None:
-    """`READY=1`, `STOPPING=1`; nothing happens outside of systemd, and a failure is only logged."""
+    """Send a state such as `READY=1` to systemd, if that started us. A failure is only logged."""
     address = os.environ.get("NOTIFY_SOCKET", "")
     if not address:
         return

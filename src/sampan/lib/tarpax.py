@@ -12,18 +12,21 @@ class CorruptTar(InvalidArgument):
 
 
 def invalid() -> NoReturn:
+    """Raise CorruptTar for an invalid header."""
     raise CorruptTar("archive/tar: invalid tar header")
 
 
 def byte_sum(block: bytes) -> int:
-    """Of a header's 512 bytes: the sum that tar wants. Adler's first half is the sum of the bytes
-    and 1, below 65521, which 256 of them can't reach."""
+    """Return the sum of up to 512 bytes, for a header's checksum.
+
+    Adler-32's low half is 1 plus the sum modulo 65521, which 256 bytes can't reach.
+    """
     first, second = zlib.adler32(block[:256]), zlib.adler32(block[256:])
     return (first & 0xFFFF) + (second & 0xFFFF) - 2
 
 
 def number(field: bytes) -> int:
-    """Octal text, or GNU's base 256 (high bit of the first byte set)."""
+    """Parse a header's number: octal text, or GNU's base 256 (high bit of the first byte set)."""
     if field[0] & 0x80:
         value = int.from_bytes(field, "big") & ((1 << (8 * len(field) - 1)) - 1)
         if field[0] & 0x40:
@@ -36,12 +39,12 @@ def number(field: bytes) -> int:
 
 
 def pax_records(data: bytes) -> dict[str, bytes]:
-    """Records `length key=value\\n`. Sparse offsets of the oldest shape are joined to a map."""
+    r"""Parse records `length key=value\n`; sparse offsets of PAX 0.0 are joined into a map."""
     found: dict[str, bytes] = {}
     runs: list[bytes] = []
     at = 0
     while at < len(data):
-        end, key, value = _record(data, at)
+        end, key, value = _parse_record(data, at)
         if key in {b"GNU.sparse.offset", b"GNU.sparse.numbytes"}:
             runs.append(value)
         else:
@@ -54,8 +57,8 @@ def pax_records(data: bytes) -> dict[str, bytes]:
     return {key: value for key, value in found.items() if value}
 
 
-def _record(data: bytes, at: int) -> tuple[int, bytes, bytes]:
-    """(where it ends, key, value)"""
+def _parse_record(data: bytes, at: int) -> tuple[int, bytes, bytes]:
+    """Parse the record at `at`; return its end, key and value."""
     space = data.find(b" ", at, at + 20)
     digits = data[at:space] if space > 0 else b""
     if not digits.isdigit():
@@ -70,6 +73,7 @@ def _record(data: bytes, at: int) -> tuple[int, bytes, bytes]:
 
 
 def pax_number(records: dict[str, bytes], key: str, default: int) -> int:
+    """Return the number in a PAX record, or `default` without one. Raises CorruptTar."""
     if key not in records:
         return default
     text = records[key]
@@ -79,6 +83,7 @@ def pax_number(records: dict[str, bytes], key: str, default: int) -> int:
 
 
 def pax_time_ns(text: bytes) -> int:
+    """Parse a PAX time, seconds with a fraction, into nanoseconds. Raises CorruptTar."""
     whole, _, fraction = text.partition(b".")
     digits = whole.removeprefix(b"-")
     if not digits.isdigit() or len(digits) > 20 or (fraction and not fraction.isdigit()):

@@ -18,17 +18,17 @@ _MAX_DIGITS = 20
 
 
 def old_gnu(header: bytes, next_block: Callable[[], bytes], number: Callable[[bytes], int]) -> Map:
-    """Four pairs in the header, 21 in each extension block; these aren't counted in the size."""
-    runs = _pairs(header[386:482], number)
+    """Read an old GNU sparse map: four pairs in the header, 21 in each extension block."""
+    runs = _parse_pairs(header[386:482], number)
     more = header[482]
     while more and len(runs) < MAX_RUNS:
         block = next_block()
-        runs += _pairs(block[:504], number)
+        runs += _parse_pairs(block[:504], number)
         more = block[504]
     return 0, number(header[483:495]), tuple(runs)
 
 
-def _pairs(data: bytes, number: Callable[[bytes], int]) -> list[tuple[int, int]]:
+def _parse_pairs(data: bytes, number: Callable[[bytes], int]) -> list[tuple[int, int]]:
     found = []
     for at in range(0, len(data), _PAIR):
         if data[at] == 0:
@@ -38,24 +38,24 @@ def _pairs(data: bytes, number: Callable[[bytes], int]) -> list[tuple[int, int]]
 
 
 def pax(records: dict[str, bytes], next_block: Callable[[], bytes]) -> Map | None:
-    """Raises ValueError or KeyError for records that make no sense."""
+    """Read a PAX sparse map, or return None without one. Raises ValueError or KeyError."""
     if records.get("GNU.sparse.major") == b"1":
-        consumed, runs = _map_in_data(next_block)
+        consumed, runs = _read_map_in_data(next_block)
         return consumed, int(records["GNU.sparse.realsize"]), runs
     if "GNU.sparse.map" not in records:
         return None
     numbers = [int(text) for text in records["GNU.sparse.map"].split(b",")]
     size = records.get("GNU.sparse.size") or records["GNU.sparse.realsize"]
-    return 0, int(size), _pair(numbers)
+    return 0, int(size), _make_pairs(numbers)
 
 
-def _pair(numbers: list[int]) -> Runs:
+def _make_pairs(numbers: list[int]) -> Runs:
     if len(numbers) % 2:
         raise ValueError("odd number of offsets and lengths")
     return tuple(zip(numbers[::2], numbers[1::2], strict=True))
 
 
-def _map_in_data(next_block: Callable[[], bytes]) -> tuple[int, Runs]:
+def _read_map_in_data(next_block: Callable[[], bytes]) -> tuple[int, Runs]:
     consumed = 0
     rest = b""
     numbers: list[int] = []  # how many pairs there are, then the pairs
@@ -73,11 +73,11 @@ def _map_in_data(next_block: Callable[[], bytes]) -> tuple[int, Runs]:
             raise ValueError("too many runs")
         if len(rest) > _BLOCK:
             raise ValueError("the map has no end")
-    return consumed, _pair(numbers[1 : 2 * numbers[0] + 1])
+    return consumed, _make_pairs(numbers[1 : 2 * numbers[0] + 1])
 
 
 def check(runs: Runs, size: int, stored: int, invalid: Callable[[], NoReturn]) -> None:
-    """Ascending, within the file, and as long as the data stored."""
+    """Call `invalid` unless the runs ascend, lie within the file and add up to `stored` bytes."""
     end = 0
     for offset, length in runs:
         if length < 0 or offset < end:

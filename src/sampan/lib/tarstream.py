@@ -56,7 +56,7 @@ _ZERO = bytes(BLOCK)
 
 
 class Kind(Enum):
-    """What an entry is; values are type flags."""
+    """The type of a tar entry; the values are tar's type flags."""
 
     REGULAR = b"0"
     HARD_LINK = b"1"
@@ -88,7 +88,7 @@ Bytes = bytes | memoryview
 
 class Readable(Protocol):
     def read(self, size: int, /) -> Bytes:
-        """At most `size` bytes; fewer don't mean the end, none do."""
+        """Return at most `size` bytes; only an empty result means the end."""
         ...
 
 
@@ -120,11 +120,11 @@ class TarReader:
         self._entry: Entry | None = None
 
     def __iter__(self) -> Iterator[Entry]:
-        while (entry := self._next()) is not None:
+        while (entry := self._read_entry()) is not None:
             yield entry
 
     def read(self, size: int = CHUNK) -> memoryview:
-        """Up to `size` bytes of data as stored; empty at the entry's end."""
+        """Return up to `size` bytes of the entry's stored data; nothing at its end."""
         size = min(size, self._left)
         if size == 0:
             return memoryview(b"")
@@ -136,10 +136,10 @@ class TarReader:
         return piece
 
     def read_all(self, limit: int) -> bytes:
-        """The whole data of a small entry. Raises CorruptTar beyond `limit`."""
+        """Return all data of a small entry. Raises CorruptTar if it is longer than `limit`."""
         if self._left > limit:
             raise CorruptTar(f"archive member of {self._left} bytes is too long")
-        return b"".join(self._pieces())
+        return b"".join(self._read_pieces())
 
     def copy_to(self, descriptor: int) -> None:
         """Write the data to an open, empty file; holes of sparse files stay holes."""
@@ -171,7 +171,7 @@ class TarReader:
                     piece = piece[written:]
                     offset += written
 
-    def _pieces(self) -> Iterator[bytes]:
+    def _read_pieces(self) -> Iterator[bytes]:
         while self._left:
             yield bytes(self.read())
 
@@ -190,8 +190,8 @@ class TarReader:
             self._at += step
             size -= step
 
-    def _block(self) -> bytes | None:
-        """The next 512 bytes; None at a clean end of the source."""
+    def _read_block(self) -> bytes | None:
+        """Return the next 512 bytes, or None at a clean end of the source."""
         start = self._at
         if len(self._buffer) - start >= BLOCK:
             self._at = start + BLOCK
@@ -210,15 +210,16 @@ class TarReader:
             self._at = min(missing, len(data))
         return got
 
-    def _special(self, size: int) -> bytes:
+    def _read_special(self, size: int) -> bytes:
+        """Read the data of a long name or of PAX records."""
         if size > MAX_SPECIAL:
             invalid()
         self._left = size
-        data = b"".join(self._pieces())
+        data = b"".join(self._read_pieces())
         self._skip(-size % BLOCK)
         return data
 
-    def _next(self) -> Entry | None:
+    def _read_entry(self) -> Entry | None:
         left, padding = self._left, self._padding
         self._left = self._padding = 0
         self._skip(left)
@@ -229,32 +230,32 @@ class TarReader:
         records: dict[str, bytes] = {}
         long_names: dict[str, bytes] = {}  # GNU's
         while True:
-            header = self._block()
+            header = self._read_block()
             if header is None or header == _ZERO:
                 return None
-            fields = _fields(header)
+            fields = _unpack_header(header)
             flag = fields[7]
             size = number(fields[4])
             if not 0 <= size < MAX_SIZE:
                 invalid()
             if flag == b"x":
-                records = pax_records(self._special(size))  # a second one replaces the first
+                records = pax_records(self._read_special(size))  # a second one replaces the first
             elif flag == b"g":
-                self._special(size)
+                self._read_special(size)
             elif flag == b"L":
-                long_names["path"] = self._special(size).partition(b"\0")[0]
+                long_names["path"] = self._read_special(size).partition(b"\0")[0]
             elif flag == b"K":
-                long_names["linkpath"] = self._special(size).partition(b"\0")[0]
+                long_names["linkpath"] = self._read_special(size).partition(b"\0")[0]
             else:
-                return self._start(header, fields, size, records | long_names)
+                return self._begin_entry(header, fields, size, records | long_names)
 
-    def _start(
+    def _begin_entry(
         self, header: bytes, fields: tuple[bytes, ...], size: int, records: dict[str, bytes]
     ) -> Entry:
         if records:
             size = pax_number(records, "size", size)
         entry = _entry(fields, size, records)
-        sparse = self._sparse_map(header, records)
+        sparse = self._read_sparse_map(header, records)
         stored = 0 if entry.kind in _WITHOUT_DATA else size
         if sparse is not None:
             consumed, real_size, runs = sparse
@@ -266,27 +267,27 @@ class TarReader:
         self._entry = entry
         return entry
 
-    def _sparse_map(
+    def _read_sparse_map(
         self, header: bytes, records: dict[str, bytes]
     ) -> tuple[int, int, tuple[tuple[int, int], ...]] | None:
-        """(bytes of data that were the map, real size, runs); None for an ordinary file."""
+        """Return the map's length in the data, the file's size and its runs; None if not sparse."""
         if header[156:157] == b"S":
-            return tarsparse.old_gnu(header, self._need_block, number)
+            return tarsparse.old_gnu(header, self._require_block, number)
         if not any(key.startswith("GNU.sparse.") for key in records):
             return None
         try:
-            return tarsparse.pax(records, self._need_block)
+            return tarsparse.pax(records, self._require_block)
         except (ValueError, KeyError):
             invalid()
 
-    def _need_block(self) -> bytes:
-        block = self._block()
+    def _require_block(self) -> bytes:
+        block = self._read_block()
         if block is None:
             raise UnexpectedEof
         return block
 
 
-def _fields(header: bytes) -> tuple[bytes, ...]:
+def _unpack_header(header: bytes) -> tuple[bytes, ...]:
     fields: tuple[bytes, ...] = _HEADER.unpack(header)
     stored = number(fields[6])
     if byte_sum(header) - sum(header[148:156]) + 256 != stored:

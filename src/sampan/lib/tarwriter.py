@@ -35,7 +35,7 @@ class TarWriter:
         sparse one `data` gives only what its runs have.
         """
         if data is not None and entry.sparse is not None:
-            runs = _sparse_map(entry.sparse)
+            runs = _encode_sparse_map(entry.sparse)
             stored = sum(length for _, length in entry.sparse)
             self._out.write(header(entry, stored=len(runs) + stored))
             self._out.write(runs)
@@ -65,8 +65,10 @@ class TarWriter:
 
 
 def header(entry: Entry, *, stored: int | None = None) -> bytes:
-    """The header block, with PAX blocks in front if needed. `stored`: of a sparse file, what the
-    archive has of it, its map included."""
+    """Return an entry's header block, with PAX blocks in front if needed.
+
+    `stored` is the size of a sparse file's data in the archive, including its map.
+    """
     records: dict[str, bytes] = {}
     if stored is not None:
         records |= {"GNU.sparse.major": b"1", "GNU.sparse.minor": b"0"}
@@ -78,16 +80,16 @@ def header(entry: Entry, *, stored: int | None = None) -> bytes:
         link = link[:100]
     seconds, nanos = divmod(entry.mtime_ns, _NANOS)
     if nanos or not 0 <= seconds <= _OCTAL_11:
-        records["mtime"] = _seconds(entry.mtime_ns)
+        records["mtime"] = _format_seconds(entry.mtime_ns)
         seconds = min(max(seconds, 0), _OCTAL_11)
-    uid = _bound(records, "uid", entry.uid, _OCTAL_7)
-    gid = _bound(records, "gid", entry.gid, _OCTAL_7)
+    uid = _fit_number(records, "uid", entry.uid, _OCTAL_7)
+    gid = _fit_number(records, "gid", entry.gid, _OCTAL_7)
     size = entry.size_bytes if stored is None else stored
     size = size if entry.kind is Kind.REGULAR else 0
-    size = _bound(records, "size", size, _OCTAL_11)
+    size = _fit_number(records, "size", size, _OCTAL_11)
     for key in sorted(entry.xattrs):
         records[XATTR_PREFIX + key] = entry.xattrs[key]
-    block = _block(
+    block = _encode_block(
         name,
         entry.kind.value,
         prefix=prefix,
@@ -100,17 +102,17 @@ def header(entry: Entry, *, stored: int | None = None) -> bytes:
     )
     if not records:
         return block
-    return _pax(name, records) + block
+    return _encode_pax(name, records) + block
 
 
-def _sparse_map(runs: tuple[tuple[int, int], ...]) -> bytes:
+def _encode_sparse_map(runs: tuple[tuple[int, int], ...]) -> bytes:
     numbers = [len(runs), *(number for run in runs for number in run)]
     text = b"".join(b"%d\n" % number for number in numbers)
     return text + bytes(-len(text) % BLOCK)
 
 
 def _split_name(entry: Entry, records: dict[str, bytes]) -> tuple[bytes, bytes]:
-    """(name, prefix), each in its field's length; a record where that can't be."""
+    """Return the name and prefix fields; add a `path` to `records` if the name doesn't fit."""
     name = os.fsencode(entry.name)
     if entry.kind is Kind.DIRECTORY and not name.endswith(b"/"):
         name += b"/"
@@ -127,28 +129,29 @@ def _split_name(entry: Entry, records: dict[str, bytes]) -> tuple[bytes, bytes]:
     return name[:100], b""
 
 
-def _seconds(mtime_ns: int) -> bytes:
+def _format_seconds(mtime_ns: int) -> bytes:
     whole, nanos = divmod(abs(mtime_ns), _NANOS)
     text = f"{whole}.{nanos:09d}".rstrip("0").rstrip(".")
     return (f"-{text}" if mtime_ns < 0 else text).encode()
 
 
-def _bound(records: dict[str, bytes], key: str, value: int, limit: int) -> int:
+def _fit_number(records: dict[str, bytes], key: str, value: int, limit: int) -> int:
+    """Return `value` if it fits its field; otherwise add it to `records` and return 0."""
     if value <= limit:
         return value
     records[key] = b"%d" % value
     return 0
 
 
-def _pax(name: bytes, records: dict[str, bytes]) -> bytes:
-    body = b"".join(_record(key, records[key]) for key in sorted(records))
+def _encode_pax(name: bytes, records: dict[str, bytes]) -> bytes:
+    body = b"".join(_encode_record(key, records[key]) for key in sorted(records))
     short = b"PaxHeaders.0/" + name.rstrip(b"/").rpartition(b"/")[2]
-    block = _block(short[:100], b"x", size=len(body))
+    block = _encode_block(short[:100], b"x", size=len(body))
     return block + body + bytes(-len(body) % BLOCK)
 
 
-def _record(key: str, value: bytes) -> bytes:
-    """`length key=value\\n`, where the length counts its own digits."""
+def _encode_record(key: str, value: bytes) -> bytes:
+    r"""Encode `length key=value\n`, where the length counts its own digits."""
     rest = b" " + os.fsencode(key) + b"=" + value + b"\n"
     size = len(rest) + len(str(len(rest)))
     if len(str(size)) + len(rest) != size:
@@ -156,7 +159,7 @@ def _record(key: str, value: bytes) -> bytes:
     return b"%d" % size + rest
 
 
-def _block(
+def _encode_block(
     name: bytes,
     flag: bytes,
     *,
@@ -171,15 +174,15 @@ def _block(
     start = b"%s%07o\0%07o\0%07o\0%011o\0%011o\0" % (
         name.ljust(100, b"\0"), mode, *owner, size, mtime,
     )  # fmt: skip
-    end, end_sum = _block_end(flag, link, device, prefix)
+    end, end_sum = _encode_block_end(flag, link, device, prefix)
     return start + b"%06o\0 " % (byte_sum(start) + end_sum) + end
 
 
 @lru_cache(256)  # plain files and folders have the same
-def _block_end(
+def _encode_block_end(
     flag: bytes, link: bytes, device: tuple[int, int], prefix: bytes
 ) -> tuple[bytes, int]:
-    """What follows the checksum, and what it adds to that, with the checksum's own eight spaces."""
+    """Return the header's bytes after the checksum, and their sum plus its eight spaces."""
     end = b"%s%sustar\x0000%s%07o\0%07o\0%s" % (
         flag, link.ljust(100, b"\0"), bytes(64), *device, prefix.ljust(167, b"\0"),
     )  # fmt: skip

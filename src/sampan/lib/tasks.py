@@ -1,7 +1,8 @@
-"""Shapes of work beside other work: again and again, as long as that, or read from meanwhile."""
+"""Patterns of concurrent work: periodic jobs, task groups, and reading while a task produces."""
 
 import asyncio
 import logging
+import signal
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -20,7 +21,7 @@ async def repeat(
     first_after_s: float = 0.0,
     complaint: str,
 ) -> None:
-    """Until cancelled. What fails is logged, after the `complaint`, and done again next time."""
+    """Call `work` at intervals until cancelled. A failure is logged with `complaint`."""
     pause_s = first_after_s
     while True:
         await asyncio.sleep(pause_s)
@@ -29,6 +30,20 @@ async def repeat(
             await work()
         except Exception:  # the boundary of the task: the next time may go better
             log.exception(complaint)
+
+
+def handle_signal(number: signal.Signals, callback: Callable[[], object]) -> None:
+    """Call `callback` in the running loop at each such signal, until `loop.remove_signal_handler`.
+
+    asyncio's own handler loses a signal while hundreds of threads have filled the pipe that wakes
+    the loop. So that pipe only wakes it, and Python's handler schedules the callback.
+    """
+    loop = asyncio.get_running_loop()
+    loop.add_signal_handler(number, lambda: None)
+    wakeup = signal.set_wakeup_fd(-1)
+    signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
+    signal.signal(number, lambda *_: loop.call_soon_threadsafe(callback))
+    signal.siginterrupt(number, False)
 
 
 class TaskGroup(asyncio.TaskGroup):
@@ -69,12 +84,12 @@ def _count_cancellations() -> int:
 
 
 class _Over(Exception):
-    """The work beside which others were done has come to its end."""
+    """The body of `tasks_beside` has ended."""
 
 
 @asynccontextmanager
 async def tasks_beside() -> AsyncIterator[TaskGroup]:
-    """A group whose tasks are cancelled when the body is done; one that fails ends the body."""
+    """Yield a task group that is cancelled when the body ends; a failing task ends the body."""
     try:
         async with TaskGroup() as group:
             yield group
@@ -86,9 +101,10 @@ async def tasks_beside() -> AsyncIterator[TaskGroup]:
 async def read_while(
     work: Callable[[], Awaitable[None]], items: AsyncIterator[Item], end: Callable[[], None]
 ) -> AsyncGenerator[Item, None]:
-    """`items` while `work` makes them, then what it failed with; its end calls `end`.
+    """Run `work` as a task and yield the `items` that it produces; then raise its failure, if any.
 
-    When the reader leaves, the work is cancelled and its end awaited.
+    `end` is called when the work ends, and must end `items`. If the reader leaves early, the work
+    is cancelled and awaited.
     """
     task = asyncio.ensure_future(work())  # awaited below, whatever happens
     task.add_done_callback(lambda _: end())

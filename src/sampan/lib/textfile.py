@@ -1,7 +1,7 @@
-"""Text that people save: in UTF-8, or as Windows does in UTF-16, with a byte order mark or not.
+"""Decode text that people save: UTF-8, or UTF-16 as on Windows, with or without a byte order mark.
 
-`json` is loaded for those who read objects only: `run` reads lines, and would take half as long
-again to begin.
+`json` is imported only by `decode_object`: `run` reads lines, and would take half as long again to
+begin.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ _MARKS = (
 
 
 class NotText(ValueError):
-    """The message names the first line that can't be read, and the way out."""
+    """A file isn't valid text. The message names the first bad line, and the remedy."""
 
 
 def decode_text(content: bytes) -> str:
-    """Without the mark. Raises NotText."""
+    """Decode UTF-8 or UTF-16, dropping a byte order mark. Raises NotText."""
     mark, encoding = next((each for each in _MARKS if content.startswith(each[0])), (b"", "utf-8"))
     if not mark and b"\0" in content[:2]:  # no text has such a character, UTF-16 has it in ASCII
         encoding = "utf-16-be" if content[:1] == b"\0" else "utf-16-le"
@@ -40,8 +40,10 @@ def decode_text(content: bytes) -> str:
 
 
 def decode_object(content: bytes) -> dict[str, Any]:
-    """A JSON object that somebody has written; nothing at all is an empty one. Raises ValueError,
-    whose message says what to mend."""
+    """Parse a hand-written JSON object; an empty file is an empty object.
+
+    Raises ValueError with a message that says what to mend.
+    """
     import json
 
     text = decode_text(content)
@@ -60,7 +62,7 @@ def decode_object(content: bytes) -> dict[str, Any]:
 
 
 def _find_habit(error: JSONDecodeError) -> str:
-    """What other languages allow and JSON doesn't."""
+    """Return an explanation if the error is a comment or a trailing comma, else ""."""
     before, rest = error.doc[: error.pos].rstrip(), error.doc[error.pos :].lstrip()
     if rest.startswith(("//", "/*", "#")):
         return "JSON has no comments"

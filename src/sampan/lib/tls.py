@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 def client_context(ca: Path | str | None = None) -> ssl.SSLContext:
-    """Checks certificate and name; without `ca` (a PEM file) the machine's roots count.
+    """Return a context that checks certificate and name, against `ca` or the machine's roots.
 
     Python 3.13 asks more of a CA than Go's programs and OpenSSL's own tools do. CAs made as
     Docker's manual says lack a key usage, for one: that strictness is switched off.
@@ -21,13 +21,13 @@ def client_context(ca: Path | str | None = None) -> ssl.SSLContext:
 
 @contextmanager
 def without_roots() -> Iterator[None]:
-    """Contexts made within know none of the machine's roots, so that they trust nobody.
+    """Keep TLS contexts made in the block from loading the machine's roots: they trust nobody.
 
     aiohttp makes two when it is loaded, for requests that name none: 30 ms and a megabyte each.
     """
 
     def read_nothing(self: ssl.SSLContext) -> None:
-        """Hides the method of the base."""
+        """Replace the base class's method."""
 
     ssl.SSLContext.set_default_verify_paths = read_nothing  # type: ignore[method-assign]  # as meant
     try:

@@ -4,7 +4,7 @@ _BINARY = {"": 1, "b": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40
 
 
 def parse_size_bytes(text: str) -> int:
-    """Binary sizes: "64m" is 67108864 (go-units RAMInBytes). Raises ValueError.
+    """Parse a size in binary units: "64m" is 67108864 (go-units RAMInBytes). Raises ValueError.
 
     Written without `re`: the command line imports this module and is measured in milliseconds.
     """
@@ -31,17 +31,17 @@ def _format(value: float, base: float, units: list[str], digits: int) -> str:
 
 
 def human_size(size_bytes: float, *, digits: int = 4) -> str:
-    """Decimal units as go-units HumanSize: 1500 is "1.5kB"."""
+    """Format a size in decimal units: 1500 is "1.5kB" (go-units HumanSize)."""
     return _format(size_bytes, 1000.0, ["B", "kB", "MB", "GB", "TB", "PB"], digits)
 
 
 def binary_size(size_bytes: float) -> str:
-    """Binary units as go-units BytesSize: 1536 is "1.5KiB"."""
+    """Format a size in binary units: 1536 is "1.5KiB" (go-units BytesSize)."""
     return _format(size_bytes, 1024.0, ["B", "KiB", "MiB", "GiB", "TiB", "PiB"], 4)
 
 
 def human_duration(seconds: float) -> str:
-    """go-units HumanDuration: "Less than a second", "About a minute", "3 weeks"."""
+    """Format a duration roughly: "About a minute", "3 weeks" (go-units HumanDuration)."""
     whole = int(seconds)
     if whole < 1:
         return "Less than a second"
@@ -57,10 +57,10 @@ def human_duration(seconds: float) -> str:
         return f"{minutes} minutes"
     if hours == 1:
         return "About an hour"
-    return _longer(hours)
+    return _format_hours(hours)
 
 
-def _longer(hours: int) -> str:
+def _format_hours(hours: int) -> str:
     if hours < 48:
         return f"{hours} hours"
     if hours < 24 * 7 * 2:

@@ -13,12 +13,12 @@ _WITH_USER = re.compile(r"(?i)\b([a-z][a-z0-9+.-]{0,31}://)([^\s/?#\"'<>]*)@")
 
 
 def hide_credentials(text: str) -> str:
-    """`text` with every URL in it made harmless."""
+    """Mask the user name and password of every URL in `text`."""
     return _WITH_USER.sub(_hide, text)
 
 
 def hide_in_address(address: str) -> str:
-    """The same for one address, which may lack its scheme."""
+    """Mask the user name and password of one address, which may lack its scheme."""
     if "://" in address:
         return hide_credentials(address)
     return hide_credentials(f"http://{address}").removeprefix("http://")

@@ -1,4 +1,4 @@
-"""Why an HTTP request got no answer, in the words of Go's net package, which users search for.
+"""Describe failed HTTP requests in the words of Go's net package, which users search for.
 
 aiohttp's own texts have Python's objects in them.
 """
@@ -15,41 +15,41 @@ _EXPIRED = frozenset({9, 10})
 
 
 def reason_of(error: Any) -> str:
-    """What went wrong below HTTP, in Go's words."""
+    """Return why a request got no response (DNS, TCP, TLS, time-out), in Go's words."""
     if isinstance(error, aiohttp.ClientConnectorDNSError):
         return f"dial tcp: lookup {error.host}: no such host"
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        return f"tls: failed to verify certificate: x509: {_x509(error.certificate_error)}"
+        return f"tls: failed to verify certificate: x509: {_describe_x509(error.certificate_error)}"
     if isinstance(error, aiohttp.ClientSSLError):
         cause = error.os_error
         if isinstance(cause, ssl.SSLError) and cause.reason == "WRONG_VERSION_NUMBER":
             return "http: server gave HTTP response to HTTPS client"
         return f"tls: {cause}"
     if isinstance(error, aiohttp.ClientConnectorError):
-        return f"dial tcp {error.host}:{error.port}: connect: {_os_text(error.os_error)}"
+        return f"dial tcp {error.host}:{error.port}: connect: {_describe_os_error(error.os_error)}"
     if isinstance(error, aiohttp.ServerTimeoutError | TimeoutError):
         return "net/http: request canceled (Client.Timeout exceeded while awaiting headers)"
     if isinstance(error, aiohttp.ServerDisconnectedError | aiohttp.ClientPayloadError):
         return "unexpected EOF"
-    return _plain_reason(error)
+    return _describe_other(error)
 
 
-def _plain_reason(error: BaseException) -> str:
+def _describe_other(error: BaseException) -> str:
     if isinstance(error, OSError):
-        return _os_text(error)
+        return _describe_os_error(error)
     if isinstance(error, UnicodeError):  # Python's codec for names of hosts
         return "dial tcp: lookup: no such host"
     return str(error) or type(error).__name__
 
 
-def _os_text(error: OSError) -> str:
+def _describe_os_error(error: OSError) -> str:
     if error.errno == errno.ECONNRESET:
         return "connection reset by peer"
     return os.strerror(error.errno).lower() if error.errno else str(error)
 
 
-def _x509(error: Exception) -> str:
-    """As Go's crypto/x509 says it."""
+def _describe_x509(error: Exception) -> str:
+    """Describe a certificate error as Go's crypto/x509 does."""
     code = getattr(error, "verify_code", 0)
     if code in _UNKNOWN_AUTHORITY:
         return "certificate signed by unknown authority"

@@ -29,7 +29,7 @@ class TooManyRedirects(aiohttp.ClientError):
 async def open_url(
     url: str, limits: aiohttp.ClientTimeout, *, authorization: str = ""
 ) -> AsyncIterator[aiohttp.ClientResponse]:
-    """Yields the answer after all redirects, whatever its status; what is compressed stays so.
+    """GET a URL, follow redirects, and yield the response, whatever its status, not decompressed.
 
     Raises aiohttp.ClientError, TimeoutError, OSError and ValueError.
     """

@@ -1,14 +1,14 @@
-"""Where a person is: the folder as they reached it, through links.
+"""The working directory as the user reached it, through symbolic links.
 
-`current -> releases/2` stays `current`, as in shells and for Docker's clients, so that what is
-named after the folder, or kept by its path, goes on from release to release.
+`current -> releases/2` stays `current`, as in shells and for Docker's clients, so that a project
+named after the folder, or kept by its path, stays the same from release to release.
 """
 
 import os
 
 
 def current_directory() -> str:
-    """What $PWD says if that is where we are, else the kernel's word."""
+    """Return $PWD if it leads to the working directory, else the kernel's path for that."""
     said = os.environ.get("PWD", "")
     if said.startswith("/"):
         try:
@@ -20,5 +20,5 @@ def current_directory() -> str:
 
 
 def absolute(path: str) -> str:
-    """`..` goes without following links, as in Go."""
+    """Return an absolute path; `..` is resolved without following links, as in Go."""
     return os.path.normpath(os.path.join(current_directory(), path))  # noqa: PTH118 - as above

@@ -24,7 +24,7 @@ STUCK_S = 1.0  # a call that takes longer isn't counted among these
 
 
 async def finish(work: "asyncio.Future[Result]") -> Result:
-    """What comes of `work`, which is never abandoned: a cancelled caller waits until it's done."""
+    """Return the result of `work`; if the caller is cancelled, wait for the work's end first."""
     try:
         return await asyncio.shield(work)
     except asyncio.CancelledError:
@@ -37,34 +37,38 @@ async def finish(work: "asyncio.Future[Result]") -> Result:
 
 
 class _Promise(asyncio.Future[Any]):
-    """What a thread will say. Can't be given up: a cancelled task that awaits it learns of its
-    cancellation when the call is done."""
+    """The future of a call in a thread. It can't be cancelled: a cancelled task that awaits it
+    notices its cancellation only when the call is done.
+    """
 
     def cancel(self, msg: object = None) -> bool:
         return False
 
 
 class _Inbox:
-    """What the calls of one event loop have come to. Waking a loop takes longer than many a call:
-    it's done once for all that end before the loop looks."""
+    """The finished calls of one event loop, on their way to it.
+
+    Waking a loop takes longer than many a call, so it is woken once for all that end before it
+    looks.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self.underway = 0
         self.relief: asyncio.TimerHandle | None = None  # when calls wait
         self._ended: deque[tuple[_Promise, object, BaseException | None]] = deque()
-        self._is_told = False
+        self._is_woken = False
 
     def put(self, promise: _Promise, result: object, error: BaseException | None) -> None:
-        """From any thread."""
+        """Hand a call's result or error to the event loop. Any thread may call this."""
         self._ended.append((promise, result, error))
-        if not self._is_told:
-            self._is_told = True
+        if not self._is_woken:
+            self._is_woken = True
             with suppress(RuntimeError):  # the loop is closed: nobody waits any more
                 self.loop.call_soon_threadsafe(self._settle)
 
     def _settle(self) -> None:
-        self._is_told = False  # before the look: what ends from now on is told anew
+        self._is_woken = False  # first: calls that end from now on wake the loop again
         try:
             while self._ended:
                 promise, result, error = self._ended.popleft()
@@ -105,6 +109,9 @@ class Workers:
         self._end = weakref.finalize(self, self._calls.put, None)
 
     async def run(self, function: Callable[..., Result], *args: object, **kwargs: object) -> Result:
+        """Call `function` in a thread and return its result. Cancelling waits for the call's
+        end.
+        """
         loop = asyncio.get_running_loop()
         inbox = self._inbox
         if inbox is None or inbox.loop is not loop:
@@ -130,26 +137,26 @@ class Workers:
         """Add threads for the calls that wait, where others are stuck."""
         inbox.relief = None
         waiting = inbox.underway - len(self._threads)
-        for _ in range(min(waiting, _room(self._threads, self._limit))):
+        for _ in range(min(waiting, _count_allowed(self._threads, self._limit))):
             self._add_thread()
         if waiting > 0:
             inbox.relief = inbox.loop.call_later(STUCK_S, self._relieve, inbox)
 
     def close(self) -> None:
-        """End the threads; what was asked for is done before."""
+        """End the threads, after they have finished all queued calls."""
         self._end()
         for thread in list(self._threads):
             thread.join()
 
 
-def _room(threads: Mapping[Thread, float], limit: int) -> int:
-    """Return how many more threads there may be; below 0: fewer."""
+def _count_allowed(threads: Mapping[Thread, float], limit: int) -> int:
+    """Return how many more threads are allowed; a negative number means too many."""
     latest = monotonic() - STUCK_S
     return limit + 2 * sum(begun < latest for begun in list(threads.values())) - len(threads)
 
 
 def _work(calls: "SimpleQueue[_Call | None]", threads: dict[Thread, float], limit: int) -> None:
-    """Body of a thread. It holds nothing but the queue while it waits."""
+    """Run calls from the queue until it is closed or this thread is surplus."""
     own = current_thread()
     while (call := calls.get()) is not None:
         threads[own] = monotonic()
@@ -159,7 +166,7 @@ def _work(calls: "SimpleQueue[_Call | None]", threads: dict[Thread, float], limi
         except BaseException as failure:  # noqa: BLE001 - the caller's, whatever it is
             error = failure
         threads[own] = inf
-        if is_surplus := len(threads) > limit and _room(threads, limit) < 0:
+        if is_surplus := len(threads) > limit and _count_allowed(threads, limit) < 0:
             del threads[own]
         call.inbox.put(call.promise, result, error)
         del call, result, error

@@ -1,4 +1,4 @@
-"""PyYAML without what it does when it is loaded.
+"""Import PyYAML without compiling its regular expressions.
 
 It compiles patterns for everything that YAML 1.1 has, among them one for all unprintable
 characters, which takes as long as reading a project. libyaml needs none of them. So a pattern is

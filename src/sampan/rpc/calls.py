@@ -41,11 +41,11 @@ class Exchange(Protocol):
     async def send(self, message: bytes) -> None: ...
 
     async def finish(self) -> None:
-        """Nothing more is sent."""
+        """Tell the other side that no more messages follow."""
         ...
 
     async def receive(self) -> bytes | None:
-        """None at the end. Raises CallFailed with the other side's status, or SessionLost."""
+        """Return the next message, or None at the end. Raises CallFailed and SessionLost."""
         ...
 
 
@@ -73,6 +73,7 @@ class SessionLost(Unavailable):
 
 
 def failure(code: Code, message: str, details: Sequence[AnyValue] = ()) -> CallFailed:
+    """Return an error that ends a call with exactly this status."""
     return CallFailed(Status(code, message, list(details)))
 
 
@@ -85,7 +86,9 @@ def status_of(error: SampanError) -> Status:
 
 
 async def ask(caller: Caller, method: str, message: bytes, metadata: Metadata = ()) -> bytes:
-    """A call with one message each way. Raises CallFailed, SessionLost."""
+    """Make a call with one message each way; return the reply. Raises CallFailed and
+    SessionLost.
+    """
     async with caller.call(method, metadata) as exchange:
         await exchange.send(message)
         await exchange.finish()

@@ -64,17 +64,17 @@ class Upgraded(Protocol):
 
     @property
     def gone(self) -> asyncio.Future[None]:
-        """Done when the other side has left, or when everything stops."""
+        """A future that is done when the other side has left, or the server stops."""
         ...
 
     def take_over(self, protocol: asyncio.Protocol) -> tuple[asyncio.Transport, bytes, bool]:
-        """(transport, bytes that came early, whether the other side has shut its end)."""
+        """Hand the socket to `protocol`; return it, the early bytes, and whether they ended."""
         ...
 
     def connection_lost(self, exc: Exception | None, /) -> None: ...
 
 
-def _unexpected(error: Exception, path: str) -> SampanError:
+def _log_unexpected(error: Exception, path: str) -> SampanError:
     log.error("call failed path=%s", path, exc_info=error)
     return Internal(f"{type(error).__name__}: {error}")
 
@@ -90,7 +90,7 @@ class GrpcConnection(asyncio.Protocol):
         calls_out: bool,
         methods: Mapping[str, Handler],
         greeting: bytes = b"",
-        unexpected: Unexpected = _unexpected,
+        unexpected: Unexpected = _log_unexpected,
         headers: Callable[[], Metadata] = tuple,
     ) -> None:
         self._headers = headers
@@ -103,7 +103,7 @@ class GrpcConnection(asyncio.Protocol):
         self._writable.set()
         self._windows = asyncio.Event()
         self._closed = asyncio.Event()
-        self._h2 = _start(calls_out)
+        self._h2 = _start_h2(calls_out)
         self._inflow = Inflow(
             begin_bytes=0 if calls_out else _PREFACE_BYTES,
             frame_bytes=FRAME_BYTES,
@@ -119,7 +119,9 @@ class GrpcConnection(asyncio.Protocol):
             self._transport.close()
 
     async def run(self) -> None:
-        """Until the other side has gone or we stop; nothing of it runs any more then."""
+        """Serve until the other side leaves or the server stops; then cancel and await all
+        calls.
+        """
         closed = asyncio.ensure_future(self._closed.wait())
         waited: set[asyncio.Future[Any]] = {closed, self._connection.gone}
         try:
@@ -145,7 +147,7 @@ class GrpcConnection(asyncio.Protocol):
 
     @asynccontextmanager
     async def call(self, method: str, metadata: Metadata = ()) -> AsyncIterator[Stream]:
-        """A call; leaving early resets it."""
+        """Open a call to the other side; leaving the block early resets it."""
         if self.lost:
             raise SessionLost
         stream_id = self._h2.get_next_available_stream_id()
@@ -168,7 +170,7 @@ class GrpcConnection(asyncio.Protocol):
 
     # --- what streams need ------------------------------------------------------------------
 
-    async def room(self, stream_id: int) -> int:
+    async def wait_for_window(self, stream_id: int) -> int:
         while True:
             await self._writable.wait()
             if self.lost:
@@ -238,7 +240,7 @@ class GrpcConnection(asyncio.Protocol):
     def _on_event(self, event: Event) -> None:
         match event:
             case RequestReceived():
-                self._accept(event.stream_id, _texts(event.headers))
+                self._accept(event.stream_id, _decode_headers(event.headers))
             case WindowUpdated() | RemoteSettingsChanged():
                 self._windows.set()
             case ConnectionTerminated():
@@ -246,7 +248,7 @@ class GrpcConnection(asyncio.Protocol):
             case ResponseReceived() | TrailersReceived():
                 stream = self._streams.get(event.stream_id)
                 if stream is not None:
-                    stream.on_headers(_texts(event.headers))
+                    stream.on_headers(_decode_headers(event.headers))
             case DataReceived():
                 self._on_data(event)
             case StreamEnded():
@@ -300,14 +302,14 @@ class GrpcConnection(asyncio.Protocol):
                 return
             head = [(":status", "200"), ("content-type", CONTENT_TYPE), *self._headers()]
             self.write_headers(stream.id, head, end=False)
-            status = await self._outcome(path, method(stream))
+            status = await self._await_status(path, method(stream))
             self.write_headers(stream.id, trailers(status), end=True)
             if not stream.over:
                 self._reset(stream.id)
         except (Cancelled, SessionLost) as error:
             log.debug("nobody waits for the answer of %s: %s", path, error)
 
-    async def _outcome(self, path: str, work: Awaitable[None]) -> Status:
+    async def _await_status(self, path: str, work: Awaitable[None]) -> Status:
         try:
             await work
         except SampanError as error:
@@ -321,7 +323,7 @@ class GrpcConnection(asyncio.Protocol):
         self.write_headers(stream.id, head, end=True)
 
     def _reset(self, stream_id: int) -> None:
-        """What isn't over yet is over now."""
+        """Cancel a stream, unless it is closed already."""
         if self.lost:
             return
         with suppress(ProtocolError, KeyError, StreamClosedError):
@@ -335,6 +337,7 @@ class GrpcConnection(asyncio.Protocol):
             self._transport.write(data)
 
     def _lose(self) -> None:
+        """Mark the connection as lost: fail its streams and cancel the calls being served."""
         self._closed.set()
         self._windows.set()
         self._writable.set()
@@ -344,7 +347,7 @@ class GrpcConnection(asyncio.Protocol):
             task.cancel()
 
 
-def _start(calls_out: bool) -> H2Connection:
+def _start_h2(calls_out: bool) -> H2Connection:
     engine = H2Connection(
         H2Configuration(client_side=calls_out, header_encoding="utf-8", logger=None)
     )
@@ -360,8 +363,8 @@ def _start(calls_out: bool) -> H2Connection:
     return engine
 
 
-def _texts(headers: object) -> Headers:
-    """Names and values as text; h2 leaves some of them as bytes."""
+def _decode_headers(headers: object) -> Headers:
+    """Return the headers with names and values as text; h2 leaves some as bytes."""
     found: Headers = []
     for name, value in headers:  # type: ignore[attr-defined] # h2's own list of pairs
         key = name.decode() if isinstance(name, bytes) else str(name)

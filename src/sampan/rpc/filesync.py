@@ -46,15 +46,17 @@ class SenderFailed(InvalidArgument):
 
 
 class Sink(Protocol):
-    """Where files arrive: see builder.arrivals."""
+    """The destination of the files that a `Receiver` gets."""
 
     def recall(self, said: bytes, /) -> bool:
-        """Whether the entry that this message announces is known, with its content. If not,
-        `announce` is called. One of both for each entry, in order."""
+        """Return whether the entry in this message is known already, with its content.
+
+        If it isn't, `announce` is called for it. Entries come in order.
+        """
         ...
 
     def announce(self, entry: Entry, said: bytes, /) -> int | None:
-        """The entry's number if its content is wanted."""
+        """Record an entry; return its number if its content is wanted."""
         ...
 
     def data(self, index: int, chunk: bytes, /) -> object: ...
@@ -62,7 +64,7 @@ class Sink(Protocol):
 
 
 class Sender:
-    """`content` gives a regular file's bytes; `piece` takes the next ones, perhaps in a thread."""
+    """Sends a tree of files. `content` yields a file's bytes; `piece` awaits the next of them."""
 
     def __init__(
         self,
@@ -79,7 +81,10 @@ class Sender:
         self._wanted: asyncio.Queue[int | None] = asyncio.Queue()
 
     async def run(self) -> None:
-        """Raises SenderFailed with the receiver's reason, SessionLost, CallFailed."""
+        """Announce all entries and send the requested contents.
+
+        Raises SenderFailed with the receiver's reason, SessionLost and CallFailed.
+        """
         reading = asyncio.ensure_future(self._read())
         try:
             for entry in self._entries:
@@ -87,7 +92,7 @@ class Sender:
                 await self._send(Packet(PacketType.STAT, stat_of(entry)))
             await self._send(Packet(PacketType.STAT))
             while (index := await self._wanted.get()) is not None:
-                await self._one(index)
+                await self._send_content(index)
             await reading
             await self._send(Packet(PacketType.FIN))
         finally:
@@ -97,7 +102,7 @@ class Sender:
                 reading.exception()
 
     async def _read(self) -> None:
-        """Until the receiver says that it has everything."""
+        """Queue the receiver's requests until it reports that it has everything."""
         try:
             while (message := await self._exchange.receive()) is not None:
                 packet = decode(Packet, message)
@@ -112,7 +117,7 @@ class Sender:
         finally:
             self._wanted.put_nowait(None)
 
-    async def _one(self, index: int) -> None:
+    async def _send_content(self, index: int) -> None:
         pieces = self._content(self._sent[index])
         while piece := await self._piece(pieces):
             await self._send(Packet(PacketType.DATA, ID=index, data=piece))
@@ -133,7 +138,7 @@ class Receiver:
         self._size_bytes = 0
 
     async def run(self) -> None:
-        """Raises SenderFailed, SessionLost, CallFailed, and what the sink raises."""
+        """Receive a tree into the sink. Raises SenderFailed, SessionLost and CallFailed."""
         sending = asyncio.ensure_future(self._send())
         try:
             await self._receive()
@@ -158,7 +163,7 @@ class Receiver:
         raise SessionLost
 
     def _take(self, packet: Packet, message: bytes) -> bool:
-        """Whether this was the end."""
+        """Handle one packet; return whether it was the last."""
         match packet.type:
             case PacketType.STAT:
                 self._announce(packet.stat, message)
@@ -189,6 +194,7 @@ class Receiver:
 
 
 def entry_of(stat: Stat) -> Entry:
+    """Convert fsutil's description of a file to a tar entry."""
     kind = _KINDS.get(stat.mode & _KIND_BITS, Kind.UNKNOWN)
     if kind is Kind.REGULAR and stat.linkname:
         kind = Kind.HARD_LINK
@@ -211,7 +217,9 @@ def entry_of(stat: Stat) -> Entry:
 
 
 def stat_of(entry: Entry) -> Stat:
-    """A hard link is a regular file with the name of another."""
+    """Convert a tar entry to fsutil's form, where a hard link is a regular file with a link
+    name.
+    """
     mode = entry.mode & 0o777 | _MODES.get(entry.kind, 0)
     for bit, meaning in _SPECIAL_BITS:
         if entry.mode & meaning:

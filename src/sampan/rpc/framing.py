@@ -39,7 +39,7 @@ class Deframer:
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The messages that are complete now. Raises BadFrame."""
+        """Add data; return the messages that are complete now. Raises BadFrame."""
         if not self._buffer and len(data) >= _HEADER.size:  # most often it's one, and whole
             compressed, length = _HEADER.unpack_from(data)
             if not compressed and length + _HEADER.size == len(data) <= MESSAGE_LIMIT_BYTES:
@@ -62,6 +62,7 @@ class Deframer:
 
 
 def trailers(status: Status) -> Headers:
+    """Return the HTTP/2 trailers that carry a status."""
     found = [("grpc-status", str(int(status.code)))]
     if status.message:
         found.append(("grpc-message", quote(status.message, safe=_PRINTABLE)))
@@ -72,7 +73,7 @@ def trailers(status: Status) -> Headers:
 
 
 def read_trailers(headers: Mapping[str, str]) -> Status:
-    """The status of a call that has ended; UNKNOWN when there is none."""
+    """Return the status in a call's trailers; its code is UNKNOWN if they have none."""
     try:
         code = int(headers.get("grpc-status", ""))
     except ValueError:

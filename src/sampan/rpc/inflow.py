@@ -1,10 +1,10 @@
-"""DATA frames on a way around h2, which takes longer for each than everything else together.
+"""Pass plain DATA frames around h2, which takes longer for each than everything else together.
 
     plain DATA of an open stream       ->  that stream; a context has one for each file
     all other frames, as they came     ->  h2
 
-Plain ones have no flags: they aren't padded and don't end their stream. h2 never hears of them, so
-that their part of flow control is kept here as well. Pure.
+Plain frames have no flags: they aren't padded and don't end their stream. h2 never sees them, so
+their share of flow control is kept here as well. Pure.
 """
 
 import struct
@@ -24,8 +24,10 @@ class TooMuch(InvalidArgument):
 
 
 class Inflow:
-    """`begin_bytes` come before the first frame; `frame_bytes` and `window_bytes` are what the
-    other side may send in one frame, and before it hears from us again."""
+    """Splits the incoming bytes of one connection. `begin_bytes` come before the first frame.
+
+    The other side may send `frame_bytes` in one frame, and `window_bytes` unacknowledged.
+    """
 
     def __init__(self, *, begin_bytes: int, frame_bytes: int, window_bytes: int) -> None:
         self._begin_bytes = begin_bytes
@@ -35,7 +37,7 @@ class Inflow:
         self._owed: dict[int, int] = {}  # what streams have had and not acknowledged
 
     def split(self, data: bytes, is_open: Callable[[int], bool]) -> Iterator[tuple[int, bytes]]:
-        """(stream, its data), or (0, frames for h2). Raises TooMuch."""
+        """Yield (stream id, payload) for plain DATA, and (0, frames) for h2. Raises TooMuch."""
         data = self._rest + data if self._rest else data
         self._rest = b""
         end = len(data)
@@ -65,19 +67,21 @@ class Inflow:
         self._rest = data[at:]
 
     def settle(self, stream: int, size_bytes: int) -> tuple[int, bytes]:
-        """Acknowledge so much of a stream's data: (what is left for h2 to do, what to send)."""
+        """Acknowledge bytes of a stream; return how many are left for h2, and the frames to
+        send.
+        """
         owed = self._owed.get(stream, 0)
         own = min(owed, size_bytes)
         if not own:
             return size_bytes, b""
         self._owed[stream] = owed - own
-        return size_bytes - own, _update(stream, own) + _update(0, own)
+        return size_bytes - own, _encode_window_update(stream, own) + _encode_window_update(0, own)
 
     def forget(self, stream: int) -> bytes:
-        """It's over; the connection's window gets back what is still owed."""
+        """Drop an ended stream; return the frame that acknowledges its remaining bytes."""
         owed = self._owed.pop(stream, 0)
-        return _update(0, owed) if owed else b""
+        return _encode_window_update(0, owed) if owed else b""
 
 
-def _update(stream: int, size_bytes: int) -> bytes:
+def _encode_window_update(stream: int, size_bytes: int) -> bytes:
     return _UPDATE.pack(0, 4, _UPDATE_TYPE, 0, stream, size_bytes)

@@ -1,4 +1,4 @@
-"""Methods of messages: what comes is decoded, what is answered encoded."""
+"""Decode the requests of gRPC methods, and encode their replies."""
 
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
@@ -11,10 +11,13 @@ Request = TypeVar("Request", bound=Message)
 
 
 async def read(stream: Stream, kind: type[Request]) -> Request:
+    """Receive and decode the next message of a call."""
     return decode(kind, await stream.receive() or b"")
 
 
 def unary(kind: type[Request], method: Callable[[Request], Awaitable[Message]]) -> Handler:
+    """Return the handler of a method with one request and one reply."""
+
     async def handle(stream: Stream) -> None:
         reply = await method(await read(stream, kind))
         await stream.send(encode(reply))

@@ -1,4 +1,4 @@
-"""HTTP/2 on what is no socket.
+"""HTTP/2 over other carriers than a socket.
 
 Nested    buildx -- /grpc -- Control.Session -- BytesMessage ... -- HTTP/2 -- the client's own
           services: how BuildKit's clients open sessions without an HTTP/1.1 request to upgrade
@@ -18,7 +18,7 @@ _PIECE_BYTES = 1 << 20
 
 
 class Tunnel:
-    """See connection.Upgraded. `run` moves the bytes, until either side ends."""
+    """A carrier of bytes that stands in for an upgraded socket (`connection.Upgraded`)."""
 
     def __init__(self) -> None:
         self._transport: _Transport | None = None
@@ -33,7 +33,7 @@ class Tunnel:
             self.gone.set_result(None)
 
     async def run(self) -> None:
-        """Call it after `take_over`."""
+        """Move bytes both ways until either side ends. Call this after `take_over`."""
         assert self._transport is not None
         transport = self._transport
         tasks = [
@@ -48,7 +48,7 @@ class Tunnel:
             transport.protocol.connection_lost(None)
 
     async def receive(self) -> bytes | None:
-        """What comes next; None at the end."""
+        """Return the next bytes, or None at the end."""
         raise NotImplementedError
 
     async def send(self, piece: bytes) -> None:
@@ -64,7 +64,7 @@ class Tunnel:
             while (data := await transport.next()) is not None:
                 for start in range(0, len(data), _PIECE_BYTES):
                     await self.send(data[start : start + _PIECE_BYTES])
-                transport.sent(len(data))
+                transport.note_sent(len(data))
 
 
 class Nested(Tunnel):
@@ -116,7 +116,7 @@ class _Transport(asyncio.Transport):
         return self._closing
 
     def close(self) -> None:
-        """What was written still goes out."""
+        """End the transport after the pending bytes are sent."""
         if not self._closing:
             self._closing = True
             self._outgoing.put_nowait(None)
@@ -124,7 +124,7 @@ class _Transport(asyncio.Transport):
     async def next(self) -> bytes | None:
         return await self._outgoing.get()
 
-    def sent(self, size_bytes: int) -> None:
+    def note_sent(self, size_bytes: int) -> None:
         self._waiting_bytes -= size_bytes
         if self._paused and self._waiting_bytes < HIGH_BYTES // 2:
             self._paused = False

@@ -19,10 +19,10 @@ OWED_BYTES = 256 << 10  # acknowledged in one go; a small part of the window
 
 
 class Link(Protocol):
-    """What a stream needs of its connection."""
+    """The part of a connection that its streams use."""
 
-    async def room(self, stream_id: int) -> int:
-        """Wait until this stream may send; how much."""
+    async def wait_for_window(self, stream_id: int) -> int:
+        """Wait until the stream may send; return how many bytes."""
         ...
 
     def write_data(self, stream_id: int, data: bytes, *, end: bool) -> None: ...
@@ -31,7 +31,7 @@ class Link(Protocol):
 
 
 class Stream:
-    """`headers` are the first ones that came; lower-case names, of equal ones the last."""
+    """One gRPC call. `headers` are the first that came, in lower case; the last value wins."""
 
     def __init__(self, link: Link, stream_id: int) -> None:
         self.id = stream_id
@@ -49,11 +49,11 @@ class Stream:
 
     @property
     def over(self) -> bool:
-        """The other side is done with it, one way or another."""
+        """True once the other side has ended or reset the call."""
         return self._ended or self._failure is not None
 
     def values(self, name: str) -> list[str]:
-        """All values of a header."""
+        """Return all values of a header."""
         return [value for key, value in self._pairs if key == name]
 
     # --- called by the connection -----------------------------------------------------------
@@ -89,7 +89,7 @@ class Stream:
         self._changed.set()
 
     def settle(self) -> None:
-        """Nobody will take what is still here."""
+        """Acknowledge all received bytes, so that the other side may send more."""
         if self._unacknowledged:
             size, self._unacknowledged = self._unacknowledged, 0
             self._link.acknowledge(self.id, size)
@@ -112,10 +112,12 @@ class Stream:
         return message
 
     async def send(self, message: bytes) -> None:
-        """Raises SessionLost, or CallFailed when the other side has ended the call."""
+        """Send a message. Raises SessionLost, or CallFailed if the other side has ended the
+        call.
+        """
         rest = memoryview(frame(message))
         while rest:
-            size = min(await self._link.room(self.id), len(rest))
+            size = min(await self._link.wait_for_window(self.id), len(rest))
             self._check_writable()
             self._link.write_data(self.id, bytes(rest[:size]), end=False)
             rest = rest[size:]

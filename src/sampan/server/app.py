@@ -51,7 +51,7 @@ _DOUBLE_SLASH = re.compile(r"/{2,}")
 
 
 class _ConnectionServer(web.Server):
-    """aiohttp's server, with our Connection for each client."""
+    """The aiohttp server that makes a `Connection` for each client, and checks them for stalls."""
 
     def __init__(self, handler: _Answer) -> None:
         super().__init__(handler, request_factory=_make_request)
@@ -67,6 +67,7 @@ class _ConnectionServer(web.Server):
             connection.check_progress(STALL_LIMIT_S / 60, STALL_LIMIT_S)
 
     def leave_all(self) -> None:
+        """Tell all running calls that their clients are gone, because the server stops."""
         self._timer.cancel()
         for connection in cast("list[Connection]", self.connections):
             connection.leave()
@@ -95,8 +96,9 @@ class ApiServer:
         experimental: bool = False,
         observe: Callable[[str, str, int, float], None] | None = None,
     ) -> None:
-        """`observe` gets method, route, status and seconds of each answer. Where `more_follow`,
-        requests for other routes wait until those were given to `add`."""
+        """`observe` is called with the method, route, status and seconds of each response. With
+        `more_follow`, requests for unknown routes wait until `add` has been called.
+        """
         self._routes = [*routes]
         self._table = RouteTable(self._routes)
         self._complete = asyncio.Event()
@@ -109,7 +111,7 @@ class ApiServer:
         self._is_closing = False
 
     def add(self, routes: Iterable[Route]) -> None:
-        """All that were to follow."""
+        """Add the remaining routes, and release the requests that waited for them."""
         self._routes += routes
         self._table = RouteTable(self._routes)
         self._complete.set()
@@ -117,14 +119,14 @@ class ApiServer:
     async def listen(
         self, listener: socket.socket, tls: Callable[[], ssl.SSLContext] | None = None
     ) -> None:
-        """Accept on a bound socket; what queued in its backlog is served now.
+        """Accept clients on a bound socket, including those that wait in its backlog.
 
-        `tls` is asked for each connection: certificates may be replaced at any time.
+        `tls` is called for each connection, so certificates may be replaced at any time.
         """
         loop = asyncio.get_running_loop()
         make: Callable[[], asyncio.Protocol] = self._server
         if tls is not None:
-            make = partial(_link, tls, self._server)
+            make = partial(_make_tls_link, tls, self._server)
         if listener.family == socket.AF_UNIX:
             # the file isn't ours to remove when systemd made it; Python 3.13 would
             keep: dict[str, Any] = {"cleanup_socket": False} if sys.version_info >= (3, 13) else {}
@@ -145,6 +147,7 @@ class ApiServer:
         self._server.hangups.close()
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
+        """Answer a request: turn failures into error responses, and add the engine's headers."""
         connection = cast("Connection", request.protocol)
         try:
             with span(f"{request.method} {request.rel_url.raw_path}"):
@@ -164,6 +167,7 @@ class ApiServer:
         return response
 
     async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
+        """Find the request's route and call its handler."""
         if request.method == "OPTIONS":
             return web.Response()
         path = request.path
@@ -201,11 +205,14 @@ class ApiServer:
         return response
 
 
-def _link(tls: Callable[[], ssl.SSLContext], make: Callable[[], asyncio.Protocol]) -> TlsLink:
+def _make_tls_link(
+    tls: Callable[[], ssl.SSLContext], make: Callable[[], asyncio.Protocol]
+) -> TlsLink:
     return TlsLink(tls(), make)
 
 
 def _invite_body(request: web.BaseRequest) -> None:
+    """Send `100 Continue`."""
     transport = request.transport
     if transport is not None:
         transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")

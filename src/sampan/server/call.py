@@ -34,7 +34,7 @@ _BEFORE = ApiVersion(1, 51)
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """`base_headers` are those that every response of the engine carries."""
+    """One request to the Engine API. `base_headers` go into every response."""
 
     request: web.BaseRequest
     version: ApiVersion
@@ -43,8 +43,11 @@ class Call:
 
     @property
     def answers(self) -> ApiVersion:
-        """The version whose answers the client reads. Who names none, and who takes the newest that
-        is offered without knowing it, was written for what was there before members went away."""
+        """The API version that decides which members a response has.
+
+        It is 1.51 at most for clients that name no version, or take the newest one offered without
+        knowing it: they expect the members that later versions have dropped.
+        """
         known = _NAMES_ONE.match(self.request.path) and not _TAKES_ANY.search(
             self.request.headers.get("User-Agent", "")
         )
@@ -61,17 +64,20 @@ class Call:
     # --- what was asked ---------------------------------------------------------------------
 
     def text(self, name: str, default: str = "") -> str:
+        """Return a query parameter."""
         return self.request.query.get(name, default)
 
     def texts(self, name: str) -> list[str]:
+        """Return all values of a repeated query parameter."""
         return self.request.query.getall(name, [])
 
     def flag(self, name: str, *, default: bool = False) -> bool:
+        """Return a query parameter as a boolean, by dockerd's rules."""
         value = self.request.query.get(name)
         return default if value is None else value.strip().lower() not in _FALSE
 
     def integer(self, name: str) -> int | None:
-        """None when absent or empty."""
+        """Return a query parameter as a number, or None if it is absent or empty."""
         value = self.request.query.get(name, "")
         if not value:
             return None
@@ -84,18 +90,18 @@ class Call:
         return filters.parse(self.request.query.get("filters"))
 
     async def body(self, kind: type[Body]) -> Body:
-        """The JSON body. Raises InvalidArgument for another type, no JSON, or text after it."""
-        data = await self._json_bytes()
+        """Read the JSON body as `kind`. Raises InvalidArgument if it is missing or doesn't fit."""
+        data = await self._read_json()
         if not data:
             raise InvalidArgument("invalid JSON: got EOF while reading request body")
         return codec.decode(data, kind)
 
     async def optional_body(self, kind: type[Body]) -> Body | None:
-        """Like `body`, None where dockerd lets an empty one or `null` pass."""
-        data = await self._json_bytes()
+        """Read the JSON body as `kind`; return None if it is empty or `null`."""
+        data = await self._read_json()
         return codec.decode(data, kind) if data and data != b"null" else None
 
-    async def _json_bytes(self) -> bytes:
+    async def _read_json(self) -> bytes:
         request = self.request
         kind = request.headers.get("Content-Type")
         if kind is None and not request.can_read_body:
@@ -112,26 +118,26 @@ class Call:
             ) from None
 
     def credentials(self) -> Credentials:
-        """X-Registry-Auth; one that can't be read counts as anonymous, as in dockerd."""
+        """Return the credentials in X-Registry-Auth; an unreadable header counts as anonymous."""
         return keychain.from_header(self.request.headers.get("X-Registry-Auth"))
 
     def registry_keychain(self) -> dict[str, Credentials]:
-        """X-Registry-Config of a build: registry domain -> credentials."""
+        """Return the credentials in a build's X-Registry-Config, by registry domain."""
         return keychain.from_config_header(self.request.headers.get("X-Registry-Config"))
 
     def platform(self) -> Platform | None:
-        """The `platform` of a query: `os/arch[/variant]`, or JSON from API 1.48 on."""
+        """Return the query's `platform`, given as `os/arch[/variant]` or (API 1.48) as JSON."""
         text = self.text("platform")
-        return _platform(text) if text else None
+        return _parse_platform(text) if text else None
 
     def every_platform(self) -> list[Platform]:
-        """Of `platform` in calls where it may be repeated, from API 1.52 on."""
+        """Return all values of the query's `platform`; it may be repeated from API 1.52 on."""
         texts = self.texts("platform") if self.version >= (1, 52) else [self.text("platform")]
-        return [_platform(text) for text in texts if text]
+        return [_parse_platform(text) for text in texts if text]
 
     def platforms(self) -> list[Platform]:
-        """All that a query names as `platforms`, each in the form of `platform`."""
-        return [_platform(text) for text in self.texts("platforms")]
+        """Return all values of the query's `platforms`."""
+        return [_parse_platform(text) for text in self.texts("platforms")]
 
     def chunks(self) -> AsyncIterator[bytes]:
         """Return the raw body as it comes."""
@@ -140,23 +146,25 @@ class Call:
     # --- answers ----------------------------------------------------------------------------
 
     def reply(self, value: Any, *, status: int = 200) -> web.Response:
+        """Return a response with `value` as JSON."""
         return web.Response(status=status, body=codec.encode(value), headers={"Content-Type": JSON})
 
     def reply_plain(self, value: Any) -> web.Response:
-        """Of codec.to_plain."""
+        """Return a JSON response for a value that `codec.to_plain` has converted already."""
         return web.Response(body=codec.encode_plain(value), headers={"Content-Type": JSON})
 
     def empty(self, status: int = 204) -> web.Response:
+        """Return a response without a body."""
         return web.Response(status=status)
 
     def stream(self, content_type: str, **headers: str) -> web.StreamResponse:
-        """A response to be prepared and written by the caller."""
+        """Return a streaming response, which the caller must prepare and write."""
         return web.StreamResponse(
             headers={**self.base_headers, "Content-Type": content_type, **headers}
         )
 
 
-def _platform(text: str) -> Platform:
+def _parse_platform(text: str) -> Platform:
     if text.startswith("{"):
         parts = codec.decode(text.encode(), dict[str, Any])
         names = ("os", "architecture", "variant")

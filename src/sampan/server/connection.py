@@ -31,7 +31,11 @@ KEPT_LIMIT_BYTES = 256 << 10  # bytes ahead of our answer at which the client is
 
 
 class Hangups:
-    """One for all connections of a server; its epoll is itself watched by the event loop."""
+    """Notices when a client closes a socket that it had half-closed before.
+
+    The event loop stops watching such a socket, as it would be readable for ever. A second epoll,
+    shared by all connections of a server, reports the hang-up.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -45,7 +49,7 @@ class Hangups:
         self._epoll.register(descriptor, 0)  # EPOLLHUP and EPOLLERR are reported unasked
 
     def forget(self, descriptor: int) -> None:
-        """Must come before the descriptor is closed. Unknown ones are fine."""
+        """Stop watching a descriptor, if it is watched. Call this before closing it."""
         if self._callbacks.pop(descriptor, None) is not None:
             with suppress(OSError):
                 self._epoll.unregister(descriptor)
@@ -87,12 +91,14 @@ class Connection(web.RequestHandler):
 
     @property
     def upgrading(self) -> bool:
-        """The current request asked for the raw stream; the connection serves no other."""
+        """True once a request has asked for the raw stream; the connection serves no further
+        one.
+        """
         return self._gate.upgrading
 
     @property
     def direct(self) -> bool:
-        """The client speaks HTTP/2 already: nothing is to be said before."""
+        """True if the client spoke HTTP/2 from its first byte, and so expects no 101 response."""
         return self._gate.direct
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -170,10 +176,10 @@ class Connection(web.RequestHandler):
         return True
 
     def take_over(self, protocol: asyncio.Protocol) -> tuple[asyncio.Transport, bytes, bool]:
-        """(socket, bytes that came early, whether the client's side is shut down already).
+        """Hand the socket over to `protocol`, which must call our `connection_lost` from its own.
 
-        From here on `protocol` owns the transport and must call our `connection_lost` from its
-        own. Raises ConnectionResetError when the client is gone.
+        Returns the transport, the bytes that came before our response, and whether the client has
+        shut down its writing side. Raises ConnectionResetError when the client is gone.
         """
         transport = self.transport
         if transport is None or transport.is_closing():
@@ -190,7 +196,7 @@ class Connection(web.RequestHandler):
 
 
 class Handed(web.StreamResponse):
-    """Tells aiohttp that there's nothing left to send: answered elsewhere, or nobody listens."""
+    """A response for which aiohttp sends nothing: it went another way, or the client has left."""
 
     async def prepare(self, request: web.BaseRequest) -> None:
         return None

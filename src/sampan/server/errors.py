@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 
 
 class PageNotFound(NotFound):
-    """No route: dockerd's words, which clients know."""
+    """The path matches no route. The message is dockerd's, which clients know."""
 
     def __init__(self) -> None:
         super().__init__("page not found")
@@ -66,6 +66,7 @@ def status_of(error: SampanError) -> int:
 
 
 def text_of(error: SampanError) -> str:
+    """Return the error's message for clients, with its hint in brackets."""
     return f"{error.message} ({error.hint})" if error.hint else error.message
 
 
@@ -81,7 +82,7 @@ def error_response(error: SampanError) -> web.Response:
 
 
 def expected(error: Exception, *, what: str) -> SampanError:
-    """Any exception as one of ours; one that nobody foresaw is logged with its traceback."""
+    """Convert any exception to a SampanError; log an unforeseen one with its traceback."""
     if isinstance(error, SampanError):
         return error
     if isinstance(error, OSError) and error.errno == errno.ENOSPC:

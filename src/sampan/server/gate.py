@@ -1,15 +1,15 @@
-"""Where an HTTP request that asks for an upgrade ends and the raw stream begins.
+"""Split an HTTP request that asks for an upgrade from the raw stream behind it.
 
 aiohttp's parser takes whatever follows a request for the next request, unless that asked for a
 WebSocket: bytes that a client sends right behind `Upgrade: tcp`, before our answer, would be lost.
-So each request's head is held until complete and looked at; behind one that upgrades only its
-body (Content-Length) goes on to the parser and the rest is kept.
+So each request's head is held until it is complete. If it asks for an upgrade, only its body
+(Content-Length) goes on to the parser, and the rest is kept.
 
     head --complete, no upgrade--> passing --next request--> head
     head --complete, upgrade-----> body --Content-Length bytes--> kept
 
-gRPC clients may speak HTTP/2 from the first byte on (`direct`). The parser gets the request then
-that they would have begun with otherwise, and all that they sent is kept.
+gRPC clients may speak HTTP/2 from the first byte on (`direct`). The parser then gets a made-up
+`POST /grpc`, and all that they sent is kept.
 """
 
 import re
@@ -38,7 +38,7 @@ class _State(Enum):
 
 
 class Gate:
-    """One for each connection. `kept` are the bytes behind an upgrade request."""
+    """The filter before one connection's HTTP parser. `kept` has the bytes behind an upgrade."""
 
     def __init__(self) -> None:
         self.kept = bytearray()
@@ -49,16 +49,18 @@ class Gate:
 
     @property
     def upgrading(self) -> bool:
-        """An upgrade request has been seen: nothing but its body reaches the parser any more."""
+        """True once an upgrade request was seen: only its body still reaches the parser."""
         return self._state in {_State.BODY, _State.KEPT}
 
     def next_request(self) -> None:
-        """The last request is wholly answered; what comes now starts with a head."""
+        """Expect the head of a new request, now that the last one is answered."""
         if self._state is _State.PASSING:
             self._state = _State.HEAD
 
     def feed(self, data: bytes) -> bytes:
-        """What the parser should see of `data`; possibly nothing yet."""
+        """Take bytes from the client; return those that the parser should see now, possibly
+        none.
+        """
         match self._state:
             case _State.PASSING:
                 return data

@@ -34,7 +34,7 @@ LINGER_S = 2.0  # what a client gets to notice the end and close its side
 
 
 class Session(Protocol):
-    """What runs behind a hijacked connection. `read` gives b"" at the end of output."""
+    """The process behind a hijacked connection. `read` returns b"" at the end of its output."""
 
     async def read(self) -> bytes: ...
     async def write(self, data: bytes) -> None: ...
@@ -42,7 +42,7 @@ class Session(Protocol):
 
 
 class ClientEnd(Protocol):
-    """The client's side of a bridge: RawStream, or websocket.WebSocketStream."""
+    """The client's side of `bridge`: a RawStream or a WebSocketStream."""
 
     gone: "asyncio.Future[None]"
 
@@ -54,7 +54,7 @@ class ClientEnd(Protocol):
 
 
 class RawStream(asyncio.Protocol):
-    """The client's end: `read`, `write`, `finish`; `gone` is the connection's."""
+    """The client's end of a hijacked connection. Takes the socket over when it is made."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -107,7 +107,7 @@ class RawStream(asyncio.Protocol):
     # --- called by the bridge ---------------------------------------------------------------
 
     async def read(self) -> bytes:
-        """Some bytes from the client; b"" once it has shut down its writing side."""
+        """Return the next bytes from the client, or b"" once it has shut down its writing side."""
         while not self._buffer:
             if self._eof:
                 return b""
@@ -119,20 +119,20 @@ class RawStream(asyncio.Protocol):
         return data
 
     async def write(self, data: bytes) -> None:
-        """Raises ConnectionResetError when the client is gone."""
+        """Send bytes; wait while the client is behind. Raises ConnectionResetError if it left."""
         if self._transport.is_closing():
             raise ConnectionResetError("client went away")
         self._transport.write(data)
         await self._writable.wait()
 
     def discard_input(self) -> None:
-        """Nobody wants stdin any more: read and drop it, so that its end is still seen."""
+        """Drop all input from now on, but keep reading, so that its end is still seen."""
         self._discarding = True
         self._buffer.clear()
         self._resume_reading()
 
     async def finish(self) -> None:
-        """End of output: flush, shut down our side, wait a little for the client to close."""
+        """End the output: shut down our side, wait briefly for the client to close, and close."""
         self.discard_input()
         if not self._transport.is_closing() and self._transport.can_write_eof():
             with suppress(OSError):
@@ -176,10 +176,10 @@ async def upgrade(call: Call, *, tty: bool) -> RawStream:
 
 async def bridge(stream: ClientEnd, session: Session) -> None:
     """Carry bytes both ways until the output ends or the client is gone. Closes the stream."""
-    inbound = asyncio.ensure_future(_inbound(stream, session))
+    inbound = asyncio.ensure_future(_copy_input(stream, session))
     try:
         with suppress(ConnectionError):
-            await while_connected(stream.gone, _outbound(stream, session))
+            await while_connected(stream.gone, _copy_output(stream, session))
             await stream.finish()
     finally:
         inbound.cancel()
@@ -187,12 +187,12 @@ async def bridge(stream: ClientEnd, session: Session) -> None:
         stream.close()
 
 
-async def _outbound(stream: ClientEnd, session: Session) -> None:
+async def _copy_output(stream: ClientEnd, session: Session) -> None:
     while data := await session.read():
         await stream.write(data)
 
 
-async def _inbound(stream: ClientEnd, session: Session) -> None:
+async def _copy_input(stream: ClientEnd, session: Session) -> None:
     try:
         while data := await stream.read():
             await session.write(data)

@@ -40,7 +40,7 @@ BUILDS = frozenset({("POST", "/build")})
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """What the engine counts itself."""
+    """The counters that other parts of the engine keep."""
 
     events: int = 0
     subscribers: int = 0
@@ -49,7 +49,7 @@ class Counts:
 
 
 class Metrics:
-    """Observes requests; everything else is asked for when somebody reads."""
+    """Prometheus' view of the engine: requests are observed, the rest is read at each scrape."""
 
     def __init__(self, *, info: Callable[[], Info], counts: Callable[[], Counts]) -> None:
         self._info = info
@@ -58,12 +58,12 @@ class Metrics:
         self._registry = CollectorRegistry()
         ProcessCollector(registry=self._registry)
         self._registry.register(self)
-        self._actions = self._histogram(
+        self._actions = self._make_histogram(
             "engine_daemon_container_actions_seconds",
             "The number of seconds it takes to process each container action",
             ACTIONS.values(),
         )
-        self._network_actions = self._histogram(
+        self._network_actions = self._make_histogram(
             "engine_daemon_network_actions_seconds",
             "The number of seconds it takes to process each network action",
             NETWORK_ACTIONS.values(),
@@ -79,7 +79,7 @@ class Metrics:
         )
         self._set_facts(info())
 
-    def _histogram(self, name: str, about: str, actions: Iterable[str]) -> Histogram:
+    def _make_histogram(self, name: str, about: str, actions: Iterable[str]) -> Histogram:
         made = Histogram(name, about, ("action",), registry=self._registry)
         for action in actions:
             made.labels(action)  # there from the start, as dockerd's
@@ -102,7 +102,7 @@ class Metrics:
         gauge.labels(**facts).set(1)
 
     def observe(self, method: str, route: str, status: int, seconds: float) -> None:
-        """A request was answered; `route` is its template."""
+        """Record an answered request; `route` is its template."""
         key = method, route
         if key in ACTIONS:
             self._actions.labels(ACTIONS[key]).observe(seconds)
@@ -113,7 +113,7 @@ class Metrics:
         self._requests.labels(method, route, str(status)).observe(seconds)
 
     def collect(self) -> Iterable[Metric]:
-        """What is true now: called by the registry."""
+        """Yield the present values of the gauges and counters. The registry calls this."""
         info, counts = self._info(), self._counts()
         states = GaugeMetricFamily(
             "engine_daemon_container_states_containers",

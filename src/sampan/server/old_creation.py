@@ -1,4 +1,4 @@
-"""What a container's creation means in older versions of the API, in the words of today's. Pure.
+"""Translate create requests of older API versions into today's form. Pure.
 
 Fields that a version didn't have yet are ignored, as they were; defaults are those of its time.
 """
@@ -13,25 +13,28 @@ READ_ONLY_BELOW_SINCE = ApiVersion(1, 44)  # a read-only bind is so for the moun
 
 
 def adapt(request: CreateRequest, version: ApiVersion) -> CreateRequest:
-    """Raises InvalidArgument for what Docker refuses of old clients."""
+    """Return the create request as `version` meant it.
+
+    Raises InvalidArgument for options that Docker refuses in that version.
+    """
     if version >= (1, 52):  # a hardware address is an endpoint's, not the container's
         return msgspec.structs.replace(request, MacAddress="")
     if version >= (1, 45):
         return request
     host = request.HostConfig
-    _refuse(request, host, version)
+    _refuse_newer_options(request, host, version)
     if version < (1, 44):
         host = _adapt_host(host, version)
         if health := request.Healthcheck:
             health = msgspec.structs.replace(health, StartInterval=0)
         request = msgspec.structs.replace(request, Healthcheck=health)
         if not request.MacAddress:
-            request = _without_addresses(request)
+            request = _drop_mac_addresses(request)
     return msgspec.structs.replace(request, HostConfig=host)
 
 
 def port_warnings(request: CreateRequest, version: ApiVersion) -> list[str]:
-    """For ports that say where they are published by an empty list."""
+    """Return a warning for ports that are published with an empty list of bindings."""
     bindings = request.HostConfig.PortBindings or {}
     empty = sorted(str(port) for port, found in bindings.items() if found is not None and not found)
     if version < (1, 52) or not empty:
@@ -41,7 +44,8 @@ def port_warnings(request: CreateRequest, version: ApiVersion) -> list[str]:
     return [text + "They are published at random ports; a binding that names none says so"]
 
 
-def _refuse(request: CreateRequest, host: HostSettings, version: ApiVersion) -> None:
+def _refuse_newer_options(request: CreateRequest, host: HostSettings, version: ApiVersion) -> None:
+    """Raise InvalidArgument for options that are newer than `version`."""
     endpoints = request.NetworkingConfig.EndpointsConfig or {}
     if version < (1, 44) and len(endpoints) > 1:
         names = ", ".join(endpoints)
@@ -56,8 +60,8 @@ def _refuse(request: CreateRequest, host: HostSettings, version: ApiVersion) -> 
             raise InvalidArgument("BindOptions.ReadOnlyForceRecursive needs API v1.44 or newer")
 
 
-def _without_addresses(request: CreateRequest) -> CreateRequest:
-    """Hardware addresses were the container's, not its networks'."""
+def _drop_mac_addresses(request: CreateRequest) -> CreateRequest:
+    """Return the request without its endpoints' MAC addresses, which old versions ignored."""
     endpoints = {
         name: msgspec.structs.replace(settings, MacAddress="")
         for name, settings in (request.NetworkingConfig.EndpointsConfig or {}).items()
@@ -81,7 +85,7 @@ def _adapt_host(host: HostSettings, version: ApiVersion) -> HostSettings:
 
 
 def _adapt_mount(mount: Mount, version: ApiVersion) -> Mount:
-    """Options of other kinds of mounts said nothing."""
+    """Drop the options that belong to other types of mounts, or to later versions."""
     bind = mount.BindOptions
     if bind is not None:
         recursive = version < (1, 40)

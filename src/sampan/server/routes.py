@@ -25,7 +25,7 @@ _HOLE = re.compile(r"\{(\w+)(?::(\.\*))?\}")
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """`since`: the first API version that has it; older callers get 'page not found'."""
+    """One endpoint. Clients with an API version before `since` get 'page not found'."""
 
     method: str
     template: str
@@ -33,7 +33,7 @@ class Route:
     since: ApiVersion = MINIMUM
 
 
-def _pattern(template: str) -> re.Pattern[str]:
+def _compile_template(template: str) -> re.Pattern[str]:
     parts, position = [], 0
     for hole in _HOLE.finditer(template):
         parts.append(re.escape(template[position : hole.start()]))
@@ -47,13 +47,13 @@ def _is_greedy(route: Route) -> bool:
     return any(hole[2] for hole in _HOLE.finditer(route.template))
 
 
-def _first_segment(path: str) -> str:
+def _cut_first_segment(path: str) -> str:
     end = path.find("/", 1)
     return path if end < 0 else path[:end]
 
 
 class RouteTable:
-    """Immutable after construction."""
+    """The routes of a server, indexed for lookup. Immutable."""
 
     def __init__(self, routes: Iterable[Route]) -> None:
         self._literal: dict[tuple[str, str], Route] = {}
@@ -62,16 +62,17 @@ class RouteTable:
             if "{" not in route.template:
                 self._literal[route.method, route.template] = route
             else:
-                key = (route.method, _first_segment(route.template))
-                self._open.setdefault(key, []).append((_pattern(route.template), route))
+                key = (route.method, _cut_first_segment(route.template))
+                self._open.setdefault(key, []).append((_compile_template(route.template), route))
 
     def find(
         self, method: str, path: str, version: ApiVersion
     ) -> tuple[Route, Mapping[str, str]] | None:
+        """Return the route for a request, with the values of its template's holes."""
         literal = self._literal.get((method, path))
         if literal is not None and version >= literal.since:
             return literal, {}
-        for pattern, route in self._open.get((method, _first_segment(path)), ()):
+        for pattern, route in self._open.get((method, _cut_first_segment(path)), ()):
             match = pattern.fullmatch(path)
             if match is not None and version >= route.since:
                 return route, match.groupdict()

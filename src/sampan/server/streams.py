@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 
 class ClientGone(ConnectionError):
-    """Nobody is there to read the answer; aiohttp then drops the connection quietly."""
+    """The client has left before the end of the response; aiohttp drops the connection quietly."""
 
 
 async def while_connected(
@@ -46,11 +46,11 @@ async def while_connected(
 
 
 async def progress(call: Call, items: AsyncIterator[Progress]) -> web.StreamResponse:
-    """JSON objects as they come."""
-    return await while_connected(call.gone, _progress(call, items))
+    """Send each item as a JSON object; a failure after the first becomes an error object."""
+    return await while_connected(call.gone, _write_progress(call, items))
 
 
-async def _progress(call: Call, items: AsyncIterator[Progress]) -> web.StreamResponse:
+async def _write_progress(call: Call, items: AsyncIterator[Progress]) -> web.StreamResponse:
     try:
         first = await anext(items, None)
         response = call.stream(JSON)
@@ -80,17 +80,17 @@ async def raw(
     headers: Mapping[str, str] | None = None,
     outlet: SocketOutlet | None = None,
 ) -> web.StreamResponse:
-    """Bytes as they come. `at_once` sends status and headers before there is a first chunk.
+    """Send the chunks as they come. With `at_once` the headers go out before the first chunk.
 
-    With `outlet`, whoever makes `chunks` may write to that instead.
+    With `outlet`, the producer of `chunks` may write to that instead.
     """
     response = call.stream(content_type, **(headers or {}))
     if outlet is not None:
         outlet.response = response
-    return await while_connected(call.gone, _raw(call, chunks, response, at_once=at_once))
+    return await while_connected(call.gone, _write_chunks(call, chunks, response, at_once=at_once))
 
 
-async def _raw(
+async def _write_chunks(
     call: Call, chunks: AsyncIterator[bytes], response: web.StreamResponse, *, at_once: bool
 ) -> web.StreamResponse:
     try:

@@ -31,7 +31,7 @@ _NOT_TLS = (
 
 
 class TlsLink(asyncio.Protocol):
-    """One client. `make` gives the protocol that speaks to it through TLS."""
+    """The TLS layer of one client's socket. `make` returns the protocol that runs above it."""
 
     def __init__(self, context: ssl.SSLContext, make: Callable[[], asyncio.Protocol]) -> None:
         self._make = make
@@ -64,13 +64,13 @@ class TlsLink(asyncio.Protocol):
             self._upper.deliver()
 
     def eof_received(self) -> None:
-        """The client has gone; asyncio closes the socket."""
+        """Let asyncio close the socket: the client has gone."""
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._deadline is not None:
             self._deadline.cancel()
         if self._upper is not None:
-            self._upper.lost(exc)
+            self._upper.report_loss(exc)
 
     def pause_writing(self) -> None:
         if self._upper is not None:
@@ -106,7 +106,7 @@ class TlsLink(asyncio.Protocol):
 
 
 class TlsTransport(asyncio.Transport):
-    """The transport that the protocols above see."""
+    """The transport that protocols above the TLS layer read from and write to."""
 
     protocol: asyncio.Protocol
 
@@ -127,7 +127,7 @@ class TlsTransport(asyncio.Transport):
     # --- called by the link -------------------------------------------------------------------
 
     def deliver(self) -> None:
-        """Hand what has been decrypted to the protocol, as far as it wants it."""
+        """Hand decrypted bytes to the protocol, until it pauses reading."""
         while not (self._paused or self._eof or self._lower.is_closing()):
             try:
                 data = self._tls.read(READ_BYTES)
@@ -145,7 +145,7 @@ class TlsTransport(asyncio.Transport):
                 self._end_reading()
         self._send()
 
-    def lost(self, exc: Exception | None) -> None:
+    def report_loss(self, exc: Exception | None) -> None:
         self.protocol.connection_lost(exc)
 
     def _end_reading(self) -> None:
@@ -180,7 +180,7 @@ class TlsTransport(asyncio.Transport):
         return self._lower.is_closing()
 
     def close(self) -> None:
-        """What was written still goes out, then close_notify, then the end of the socket."""
+        """Send the pending bytes and close_notify, then close the socket."""
         self.write_eof()
         self._lower.close()
 

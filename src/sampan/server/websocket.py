@@ -29,7 +29,7 @@ MESSAGE_LIMIT_BYTES = 4 << 20
 
 
 class WebSocketStream:
-    """The client's end of a `hijack.bridge`. `gone` is the connection's."""
+    """The client's end of `hijack.bridge`, over a WebSocket."""
 
     def __init__(self, socket: web.WebSocketResponse, call: Call, *, tty: bool) -> None:
         self.gone = call.gone
@@ -40,7 +40,7 @@ class WebSocketStream:
         self._draining: asyncio.Future[None] | None = None
 
     async def read(self) -> bytes:
-        """The next message that isn't empty; b"" once the client has closed."""
+        """Return the next message that isn't empty, or b"" once the client has closed."""
         while True:
             message = await self._socket.receive()
             match message.type:
@@ -54,7 +54,7 @@ class WebSocketStream:
                     return b""
 
     async def write(self, data: bytes) -> None:
-        """Raises ConnectionResetError when the client is gone."""
+        """Send output, without frame headers. Raises ConnectionResetError if the client left."""
         payload = self._unframed(data)
         if not payload:
             return
@@ -64,7 +64,7 @@ class WebSocketStream:
             await self._socket.send_str(text)
 
     def discard_input(self) -> None:
-        """Nobody wants stdin any more: read and drop it, so that the close is still seen."""
+        """Drop all input from now on, but keep reading, so that the close is still seen."""
         self._draining = asyncio.ensure_future(self._drain())
 
     async def _drain(self) -> None:
@@ -72,7 +72,7 @@ class WebSocketStream:
             continue
 
     async def finish(self) -> None:
-        """End of output: tell the client and wait a little for its answer."""
+        """Close the WebSocket, and wait briefly for the client's answer."""
         with suppress(ConnectionError):
             await self._socket.close()
 
@@ -82,7 +82,7 @@ class WebSocketStream:
 
 
 class _Unframing:
-    """The payloads of a framed stream, whichever stream they are of."""
+    """Strips the frame headers from multiplexed output, joining stdout and stderr."""
 
     def __init__(self) -> None:
         self._frames = Demultiplexer()

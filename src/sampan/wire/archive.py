@@ -30,7 +30,7 @@ class PathStat(Wire, frozen=True, kw_only=True):
     linkTarget: str
 
     def header(self) -> str:
-        """The header's value: base64 of the JSON."""
+        """Return the value of the header X-Docker-Container-Path-Stat: base64 of the JSON."""
         return base64.b64encode(encode(self).strip()).decode()
 
 
@@ -42,6 +42,6 @@ class FilesystemChange(Wire, frozen=True, kw_only=True):
 
 
 def go_mode(mode: int) -> int:
-    """Go's FileMode for a Unix st_mode."""
+    """Convert a Unix st_mode to Go's FileMode."""
     special = sum(bit for flag, bit in _SPECIAL.items() if mode & flag)
     return (mode & 0o777) | _TYPES.get(stat.S_IFMT(mode), 0) | special

@@ -1,10 +1,10 @@
-"""JSON in and out with Go's habits.
+"""Decode and encode JSON with Go's habits.
 
 In: unknown fields pass, the case of a field's name matters only where two spellings of it are there
 (docker-py sends `detachKeys`), `null` means the field's zero value, a lone string stands for a list
-of one where a list of strings is wanted (Go's strslice). Out: fields named in a struct's `OMITEMPTY`
-are left out while empty (those in `OMITNONE` only while None), map keys are sorted, HTML
-characters aren't escaped.
+of one where a list of strings is wanted (Go's strslice). Out: fields named in a struct's
+`OMITEMPTY` are left out while empty (those in `OMITNONE` only while None), map keys are sorted,
+HTML characters aren't escaped.
 """
 
 import types
@@ -59,8 +59,8 @@ def decode(data: bytes, kind: type[T]) -> T:
 
 
 def convert(value: Any, kind: type[T]) -> T:
-    """Check plain JSON data against `kind`."""
-    clean = _cleaning(kind)  # type: ignore[arg-type]  # mypy: the instances' __hash__
+    """Convert plain JSON data to `kind`, with Go's habits. Raises InvalidArgument."""
+    clean = _choose_cleaner(kind)  # type: ignore[arg-type]  # mypy: the instances' __hash__
     try:
         return msgspec.convert(clean(value), kind)
     except msgspec.ValidationError as error:
@@ -68,22 +68,22 @@ def convert(value: Any, kind: type[T]) -> T:
 
 
 def encode(value: Any) -> bytes:
-    """JSON with a newline at the end."""
+    """Return a value as JSON, with a newline at the end."""
     return msgspec.json.encode(to_plain(value)) + b"\n"
 
 
 def encode_plain(value: Any) -> bytes:
-    """The same of what `to_plain` gave: members keep the order of their structs, Docker's."""
+    """Return a result of `to_plain` as JSON with a newline; members keep their order."""
     return msgspec.json.encode(value) + b"\n"
 
 
 def encode_part(value: Any) -> msgspec.Raw:
-    """JSON that `encode_plain` takes as it is, wherever a plain value could be."""
+    """Encode a value in advance, as a piece that `encode_plain` copies as it is."""
     return msgspec.Raw(msgspec.json.encode(to_plain(value)))
 
 
 def to_plain(value: Any) -> Any:
-    """Structs to dicts, leaving out empty OMITEMPTY fields; dicts get sorted keys."""
+    """Convert structs to dicts, leaving out empty OMITEMPTY fields, and sort the keys of maps."""
     if type(value) in _PLAIN:  # nearly all that an answer consists of
         return value
     if isinstance(value, Wire):
@@ -106,8 +106,9 @@ def to_plain(value: Any) -> Any:
 
 
 @cache
-def _folded(kind: type) -> dict[str, str]:
-    return {name.lower(): name for name in _cleaned_fields(kind)}
+def _fold_names(kind: type) -> dict[str, str]:
+    """Return a struct's field names by their lower-case form."""
+    return {name.lower(): name for name in _choose_field_cleaners(kind)}
 
 
 def _strip_optional(kind: Any) -> Any:
@@ -121,37 +122,39 @@ def _strip_optional(kind: Any) -> Any:
 
 
 @cache
-def _cleaning(kind: Any) -> Callable[[Any], Any]:
-    """What makes a value that is to be of that kind what `msgspec.convert` takes."""
+def _choose_cleaner(kind: Any) -> Callable[[Any], Any]:
+    """Return the function that applies Go's habits to a value of `kind`, before it is converted."""
     kind = _strip_optional(kind)
     origin = get_origin(kind)
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
         return partial(_clean_struct, kind)
     if origin is dict:
         item = get_args(kind)[1]
-        return partial(_clean_map, _cleaning(item), _zero(item))
+        return partial(_clean_map, _choose_cleaner(item), _make_zero(item))
     if origin is list:
         (item,) = get_args(kind)
-        return partial(_clean_list, _cleaning(item), item is str)
+        return partial(_clean_list, _choose_cleaner(item), item is str)
     return _check_int if kind is int else _keep
 
 
 @cache
-def _cleaned_fields(kind: type) -> dict[str, Callable[[Any], Any]]:
-    return {field.encode_name: _cleaning(field.type) for field in msgspec.structs.fields(kind)}
+def _choose_field_cleaners(kind: type) -> dict[str, Callable[[Any], Any]]:
+    return {
+        field.encode_name: _choose_cleaner(field.type) for field in msgspec.structs.fields(kind)
+    }
 
 
 def _clean_struct(kind: type, value: Any) -> Any:
     if not isinstance(value, dict):
         return value
-    wanted = _cleaned_fields(kind)
+    wanted = _choose_field_cleaners(kind)
     found: dict[str, Any] = {}
     for name, entry in value.items():
         if entry is None:
             continue
         clean = wanted.get(name)
         if clean is None:
-            known: str = _folded(kind).get(name.lower()) or name
+            known: str = _fold_names(kind).get(name.lower()) or name
             if known != name and known in value:
                 continue
             found[known] = wanted.get(known, _keep)(entry)
@@ -182,7 +185,8 @@ def _keep(value: Any) -> Any:
     return value
 
 
-def _zero(kind: Any) -> Any:
+def _make_zero(kind: Any) -> Any:
+    """Return Go's zero value for a type, as plain JSON data."""
     if get_origin(kind) in {Union, types.UnionType}:
         return None
     base = get_origin(kind) or kind

@@ -1,4 +1,4 @@
-"""What the engine tells of a container: list, inspect, and the small answers of its routes.
+"""The engine's answers about containers: list, inspect, and the small ones of other routes.
 
 Field names, order and null/[]/absent are those of a real engine (golden JSON in
 tests/unit/engine/containers/golden). Times are RFC 3339 with nanoseconds except `Created` of a
@@ -171,14 +171,15 @@ class ContainerInspect(Wire, frozen=True, kw_only=True):
 
 
 def summary_for(container: ContainerSummary) -> ContainerSummary:
-    """As API versions before 1.52 show it."""
+    """Return a row of the container list as API versions before 1.52 show it."""
     return structs.replace(container, Health=None)
 
 
 def inspect_for(version: Version, container: ContainerInspect) -> ContainerInspect:
-    """As API `version` shows it: before 1.45 a network's aliases have the short id and the hostname.
+    """Return a container's inspect as API `version` shows it.
 
-    Compose 1 looks for the id, and connects a container anew that lacks it.
+    Before 1.45 a network's aliases include the short id and the hostname. Compose 1 looks for the
+    id, and reconnects a container that lacks it.
     """
     if version >= (1, 45):
         return container

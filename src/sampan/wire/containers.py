@@ -1,9 +1,9 @@
-"""What a client asks of a container: Config, HostConfig and endpoint settings.
+"""The settings that a client gives for a container: Config, HostConfig and endpoints.
 
 Field names are the Engine API's (v1.51 definitions ContainerConfig, HostConfig, Resources,
-EndpointSettings). The engine keeps these three as the client gave them, because inspect must
-return them; everything that it derives lives in records of its own. Durations are nanoseconds,
-sizes bytes.
+EndpointSettings). The engine keeps these three as the client gave them, because inspect must return
+them; everything that it derives lives in records of its own. Durations are nanoseconds, sizes
+bytes.
 """
 
 from typing import Any

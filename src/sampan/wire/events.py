@@ -20,7 +20,7 @@ def event_message(
     time_ns: int,
     repeats: bool = True,
 ) -> dict[str, object]:
-    """The JSON object of one event, in Docker's order of fields. `repeats`: as before API 1.52."""
+    """Return an event's JSON object, in Docker's order; `repeats` adds the members before 1.52."""
     legacy: dict[str, object] = {}
     if repeats and kind in _LEGACY_TYPES:
         legacy = {"status": action, "id": actor_id}

@@ -14,7 +14,7 @@ _TRUE_OR_FALSE = frozenset({"dangling", "is-automated", "is-official"})
 
 
 class InvalidFilter(InvalidArgument):
-    """Docker's words, which lack the key when the parameter isn't what filters look like."""
+    """A filter is invalid. Docker's message has no key if the whole parameter is malformed."""
 
     def __init__(
         self, key: str = "", value: str | None = None, *, choices: Sequence[str] = ()
@@ -34,13 +34,12 @@ class Filters:
         return key in self.values
 
     def get(self, key: str) -> tuple[str, ...]:
-        """The values of `key`; empty when the key isn't filtered on."""
+        """Return the values of `key`; none if it isn't filtered on."""
         return self.values.get(key, ())
 
     def check_keys(self, allowed: Sequence[str]) -> None:
-        """Raises InvalidFilter for a key that the endpoint doesn't know, and for a value that
-
-        isn't true or false where it must be: it is wrong even if there is nothing to filter.
+        """Raise InvalidFilter for a key outside `allowed`, or a boolean filter with another
+        value.
         """
         for key in self.values:
             if key not in allowed:
@@ -49,7 +48,7 @@ class Filters:
                 self.boolean(key)
 
     def boolean(self, key: str, *, default: bool = False) -> bool:
-        """A true/false filter. Raises InvalidFilter for anything else."""
+        """Return the value of a true/false filter. Raises InvalidFilter for other values."""
         if key not in self.values:
             return default
         value = " ".join(self.values[key])
@@ -60,31 +59,34 @@ class Filters:
         raise InvalidFilter(key, f"[{value}]")
 
     def match_labels(self, labels: Mapping[str, str], *, key: str = "label") -> bool:
-        """Every `label` filter (`name` or `name=value`) must hold."""
-        return all(_label_holds(wanted, labels) for wanted in self.get(key))
+        """Return whether the labels satisfy every `label` filter (`name` or `name=value`)."""
+        return all(_has_label(wanted, labels) for wanted in self.get(key))
 
     def match_no_labels(self, labels: Mapping[str, str]) -> bool:
-        """Left out is what all `label!` filters hold for, as they hold together in `label`."""
+        """Return whether the labels pass the `label!` filters: they fail only if all match."""
         unwanted = self.get("label!")
-        return not unwanted or not all(_label_holds(one, labels) for one in unwanted)
+        return not unwanted or not all(_has_label(one, labels) for one in unwanted)
 
     def match_exact(self, key: str, value: str) -> bool:
-        """One of the values is `value`, or the key isn't filtered on."""
+        """Return whether `value` is among the values of `key`, or `key` isn't filtered on."""
         return key not in self.values or value in self.values[key]
 
     def match_pattern(self, key: str, value: str) -> bool:
-        """Regular expressions found anywhere in it; what isn't one is looked for as it is."""
-        return key not in self.values or any(_found(one, value) for one in self.values[key])
+        """Return whether a pattern of `key` is found in `value`, or `key` isn't filtered on.
+
+        A pattern that is no valid regular expression is searched for literally.
+        """
+        return key not in self.values or any(_is_found(one, value) for one in self.values[key])
 
 
-def _found(pattern: str, value: str) -> bool:
+def _is_found(pattern: str, value: str) -> bool:
     try:
         return re.search(pattern, value) is not None
     except re.error:
         return pattern in value
 
 
-def _label_holds(wanted: str, labels: Mapping[str, str]) -> bool:
+def _has_label(wanted: str, labels: Mapping[str, str]) -> bool:
     name, equals, value = wanted.partition("=")
     return name in labels and (not equals or labels[name] == value)
 

@@ -1,4 +1,4 @@
-"""What the engine answers about images: list, inspect, history, removal, search, distribution.
+"""The engine's answers about images: list, inspect, history, removal, search, distribution.
 
 Field names and null-or-empty habits are pinned by JSON recorded from a real engine
 (tests/unit/engine/images/golden). The structs are those of the newest API version served;
@@ -41,7 +41,7 @@ class BuildIdentity(Wire, frozen=True, kw_only=True):
 
 
 class ImageIdentity(Wire, frozen=True, kw_only=True):
-    """Where an image came from, or went to; or that it was built here."""
+    """The registries that an image was pulled from or pushed to, and the builds that made it."""
 
     OMITEMPTY = frozenset({"Pull", "Build"})
     Pull: list[PullIdentity] = []
@@ -188,7 +188,7 @@ class DistributionInspect(Wire, frozen=True, kw_only=True):
 
 
 def summary_for(version: Version, summary: ImageSummary) -> dict[str, Any]:
-    """A row as API `version` shows it: `<none>` before 1.43, VirtualSize before 1.44."""
+    """Return a row as API `version` shows it: `<none>` before 1.43, VirtualSize before 1.44."""
     plain: dict[str, Any] = to_plain(summary)
     if version < (1, 43) and not summary.RepoTags and not summary.RepoDigests:
         plain["RepoTags"], plain["RepoDigests"] = [NONE_TAG], [NONE_DIGEST]
@@ -200,7 +200,7 @@ def summary_for(version: Version, summary: ImageSummary) -> dict[str, Any]:
 
 
 def inspect_for(version: Version, image: ImageInspect) -> dict[str, Any]:
-    """As API `version` shows it: VirtualSize before 1.44.
+    """Return an image's inspect as API `version` shows it: with VirtualSize before 1.44.
 
     The build's container is there in all versions, though dockerd dropped it with 1.45: docker-py
     takes the newest version on its own, and programs on it (Compose 1) fail without the members.

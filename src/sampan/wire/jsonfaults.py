@@ -1,6 +1,6 @@
-"""What is wrong with a text that isn't JSON, in the words of Go's encoding/json.
+"""Describe invalid JSON, and fields of a wrong type, in the words of Go's encoding/json.
 
-Only asked when a body has been refused: clients show these words, and people search for them.
+This runs only after a body was refused: clients show these words, and people search for them.
 """
 
 import re
@@ -43,7 +43,7 @@ TRAILING = "after top-level value"
 
 
 def find_fault(data: bytes) -> str | None:
-    """The first one; None for what is JSON after all, or too long to be gone through again."""
+    """Return the first syntax error; None if there is none, or the text is too long to scan."""
     if len(data) > _LONGEST_BYTES:
         return None
     text = data.decode(errors="replace")
@@ -60,7 +60,7 @@ def find_fault(data: bytes) -> str | None:
 
 
 def _scan(text: str) -> None:
-    """Raises _Fault."""
+    """Raise _Fault at the first syntax error."""
     closers: list[str] = []
     following, at = _Next.VALUE, 0
     while True:
@@ -89,11 +89,11 @@ def _scan(text: str) -> None:
                 raise _Fault(text, at, "after object key")
             following, at = _Next.VALUE, at + 1
         else:
-            following, at = _go_on(text, at, closers), at + 1
+            following, at = _read_separator(text, at, closers), at + 1
 
 
-def _go_on(text: str, at: int, closers: list[str]) -> _Next:
-    """Behind an element of an object or array: a comma, or its end."""
+def _read_separator(text: str, at: int, closers: list[str]) -> _Next:
+    """Read the comma or closing bracket after an element; a bracket is popped from `closers`."""
     is_object = closers[-1] == "}"
     if text[at : at + 1] == ",":
         return _Next.KEY if is_object else _Next.VALUE
@@ -159,14 +159,14 @@ def _skip_digits(text: str, at: int, where: str) -> int:
 
 
 def describe_mistype(complaint: str, kind: Any) -> str:
-    """`complaint` is msgspec's of a value that should be a `kind`."""
+    """Reword msgspec's complaint about a value that should be a `kind` as Go would say it."""
     found = _COMPLAINT.fullmatch(complaint)
     if found is None:
         return complaint
     got = _GOT.get(found["got"], found["got"])
     holder, names = "", []
     for step in _STEP.finditer(found["at"] or ""):
-        kind = _strip(kind)
+        kind = _strip_type(kind)
         if step[1] and isinstance(kind, type) and issubclass(kind, msgspec.Struct):
             holder = holder or kind.__name__
             names.append(step[1])
@@ -175,24 +175,25 @@ def describe_mistype(complaint: str, kind: Any) -> str:
         else:  # an element of a list or a map: Go names what holds it
             kind = (get_args(kind) or (Any,))[-1]
     place = f"Go struct field {'.'.join([holder, *names])}" if names else "Go value"
-    return f"json: cannot unmarshal {got} into {place} of type {_name(kind)}"
+    return f"json: cannot unmarshal {got} into {place} of type {_name_type(kind)}"
 
 
-def _strip(kind: Any) -> Any:
-    """Without "or null", and without bounds."""
+def _strip_type(kind: Any) -> Any:
+    """Return a type without its `| None` and its bounds."""
     if get_origin(kind) is Annotated:
         return get_args(kind)[0]
     if get_origin(kind) in {Union, types.UnionType}:
         rest = [arm for arm in get_args(kind) if arm is not type(None)]
-        return _strip(rest[0]) if len(rest) == 1 else kind
+        return _strip_type(rest[0]) if len(rest) == 1 else kind
     return kind
 
 
-def _name(kind: Any) -> str:
-    kind = _strip(kind)
+def _name_type(kind: Any) -> str:
+    """Return Go's name for a type."""
+    kind = _strip_type(kind)
     arguments = get_args(kind)
     if get_origin(kind) is list:
-        return f"[]{_name(arguments[0])}"
+        return f"[]{_name_type(arguments[0])}"
     if get_origin(kind) is dict:
-        return f"map[{_name(arguments[0])}]{_name(arguments[1])}"
+        return f"map[{_name_type(arguments[0])}]{_name_type(arguments[1])}"
     return _SCALARS.get(kind) or getattr(kind, "__name__", str(kind))

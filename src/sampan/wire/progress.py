@@ -17,6 +17,6 @@ def encode(item: Progress) -> bytes:
 
 
 def failure(message: str, *, code: int = 0) -> Progress:
-    """What ends a stream that went wrong; `code` becomes the CLI's exit status in builds."""
+    """Return the object that ends a failed stream; in builds `code` is the CLI's exit status."""
     detail: Progress = {"code": code, "message": message} if code else {"message": message}
     return {"errorDetail": detail, "error": message}

@@ -1,7 +1,7 @@
-"""What answers lost and gained from API 1.52 on: from the objects of 1.51 to those of later versions.
+"""Convert answers of API 1.51 to those of later versions.
 
-Members that went away repeated others, or said nothing. See docs/compatibility.md for who gets
-which; `Call.answers` decides it.
+The members that were dropped repeated others, or were empty. `Call.answers` decides which form a
+client gets; see docs/compatibility.md.
 """
 
 from collections.abc import Mapping
@@ -22,28 +22,31 @@ _IMAGE = ("Parent", "Comment", "DockerVersion", "Author")
 
 
 def container(plain: Plain) -> Plain:
-    """GET /containers/{id}/json: the default bridge's endpoint is among the others only."""
+    """Return a container's inspect without the members that repeat the default bridge's
+    endpoint.
+    """
     settings = {name: plain["NetworkSettings"][name] for name in _NETWORK_SETTINGS}
-    config = _without(plain["Config"], ("OnBuild",))
+    config = _drop_empty(plain["Config"], ("OnBuild",))
     return {**plain, "NetworkSettings": settings, "Config": config}
 
 
 def image(plain: Plain, version: tuple[int, int]) -> Plain:
-    """GET /images/{name}/json: leave out members that aren't set."""
+    """Return an image's inspect without the empty members that `version` has dropped."""
     if version < (1, 50):
         return plain
-    plain = {**plain, "Config": _without(plain["Config"], _CONTAINERS_ONLY)}
+    plain = {**plain, "Config": _drop_empty(plain["Config"], _CONTAINERS_ONLY)}
     if version < SINCE:
         return plain
-    found = _without(plain, _IMAGE)
+    found = _drop_empty(plain, _IMAGE)
     for name in ("Container", "ContainerConfig"):  # gone since 1.45 for who knows it
         found.pop(name, None)
-    return {**found, "Config": _without(plain["Config"], _IMAGE_CONFIG)}
+    return {**found, "Config": _drop_empty(plain["Config"], _IMAGE_CONFIG)}
 
 
 def stats(plain: Plain) -> Plain:
+    """Return a sample of statistics with the member `os_type`."""
     return {"os_type": "linux", **plain}
 
 
-def _without(plain: Mapping[str, Any], empty: tuple[str, ...]) -> Plain:
+def _drop_empty(plain: Mapping[str, Any], empty: tuple[str, ...]) -> Plain:
     return {name: value for name, value in plain.items() if value or name not in empty}

@@ -1,4 +1,4 @@
-"""What a client asks of a service and its tasks: ServiceSpec and TaskSpec (Engine API v1.51).
+"""The specs that a client gives for a service and its tasks (Engine API v1.51).
 
 The swarm keeps these documents as the client gave them ("a spec is never changed by the system");
 what it derives from them lives in records of its own. Durations are nanoseconds, memory is bytes,
@@ -27,7 +27,7 @@ class NetworkAttachmentConfig(Wire, frozen=True, kw_only=True):
 
 
 class FileTarget(Wire, frozen=True, kw_only=True):
-    """Where a secret or config appears; UID and GID are decimal text, Mode permission bits."""
+    """The file of a secret or config. UID and GID are decimal text, Mode permission bits."""
 
     Name: str = ""
     UID: str = ""
@@ -132,7 +132,7 @@ class Limit(Wire, frozen=True, kw_only=True):
 
 
 class ResourceAmounts(Wire, frozen=True, kw_only=True):
-    """What a task reserves, or what a node has."""
+    """The resources that a task reserves, or that a node has."""
 
     OMITEMPTY = AllFields()
     NanoCPUs: int = 0
@@ -152,7 +152,7 @@ class ResourceRequirements(Wire, frozen=True, kw_only=True):
 
 
 class TaskRestart(Wire, frozen=True, kw_only=True):
-    """None of a member: the default (any, 5 s, unlimited, window 0)."""
+    """A task's restart policy. Absent members mean: any, 5 s, unlimited, window 0."""
 
     OMITEMPTY = frozenset({"Condition"})
     OMITNONE = frozenset({"Delay", "MaxAttempts", "Window"})

@@ -25,6 +25,7 @@ class Stream(IntEnum):
 
 
 def frame(stream: Stream, payload: bytes) -> bytes:
+    """Put the 8-byte header of a stream before a payload."""
     return HEADER.pack(stream, len(payload)) + payload
 
 
@@ -43,14 +44,14 @@ class Demultiplexer:
                 return
             payload = bytes(self._buffer[HEADER.size : end])
             del self._buffer[:end]
-            yield _known(stream), payload
+            yield _parse_stream(stream), payload
 
     def rest(self) -> bytes:
-        """The payload so far of a frame that isn't whole."""
+        """Return the payload received so far of an incomplete frame."""
         return bytes(self._buffer[HEADER.size :])
 
 
-def _known(stream: int) -> Stream:
+def _parse_stream(stream: int) -> Stream:
     try:
         return Stream(stream)
     except ValueError:

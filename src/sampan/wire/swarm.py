@@ -1,6 +1,6 @@
-"""What a client asks of a swarm, its nodes, secrets and configs (Engine API v1.51 definitions).
+"""The specs that a client gives for a swarm, its nodes, secrets and configs (Engine API v1.51).
 
-Specs are kept by the swarm as they were given; see wire/services.py. Durations are nanoseconds.
+The swarm keeps them as they were given; see wire/services.py. Durations are nanoseconds.
 """
 
 from sampan.wire.codec import AllFields, Wire

@@ -165,7 +165,7 @@ class ServiceStatusView(Wire, frozen=True, kw_only=True):
 
 
 class JobStatusView(Wire, frozen=True, kw_only=True):
-    """Ours, of jobs with a schedule: `NextExecution`, and `LastSkipped`, a time that was left out."""
+    """A job's status. `NextExecution` and `LastSkipped` (a missed run) are our own members."""
 
     OMITEMPTY = frozenset({"LastExecution", "NextExecution", "LastSkipped"})
     JobIteration: ObjectVersion = ObjectVersion()
@@ -175,7 +175,7 @@ class JobStatusView(Wire, frozen=True, kw_only=True):
 
 
 class ScalingView(Wire, frozen=True, kw_only=True):
-    """Ours: how the number of replicas followed the load last, and why."""
+    """The last change of the replicas by autoscaling, and its reason. Docker lacks this."""
 
     ChangedAt: str
     Before: int
@@ -205,7 +205,7 @@ class ServiceCreated(Wire, frozen=True, kw_only=True):
 
 
 class Rebalanced(Wire, frozen=True, kw_only=True):
-    """Ours: the ids of the tasks that go elsewhere."""
+    """The ids of the tasks that a rebalancing moves. Docker lacks this."""
 
     Moved: list[str]
 
@@ -307,14 +307,14 @@ class Created(Wire, frozen=True, kw_only=True):
 
 
 class EditionView(Wire, frozen=True, kw_only=True):
-    """Ours: one content of a secret or config."""
+    """One version of a secret's or config's content. Docker lacks this."""
 
     Number: int
     CreatedAt: str
 
 
 class SecretView(Wire, frozen=True, kw_only=True):
-    """`Spec.Data` is never there. `Editions`: what can be gone back to, after the present one."""
+    """A secret, always without `Spec.Data`. `Editions` lists the present and earlier contents."""
 
     OMITEMPTY = frozenset({"Editions"})
     ID: str

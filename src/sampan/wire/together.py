@@ -5,7 +5,7 @@ from sampan.wire.containers import CreateRequest
 
 
 class WantedContainer(Wire, frozen=True, kw_only=True):
-    """`After` are names of containers further up in the list, which are started before."""
+    """A container to create and start. `After` names earlier ones that must start first."""
 
     Name: str
     Platform: str = ""

@@ -1,7 +1,7 @@
-"""API versions: what we serve, what a request's path prefix means, what we are called.
+"""The API versions that the engine serves, and the versions that it reports of itself.
 
-The client takes the lower of its own newest version and ours (`Api-Version`, told by `/_ping`)
-and puts it before every path. A path without a prefix means our newest.
+The client takes the lower of its own newest version and ours (`Api-Version`, in the answer to
+`/_ping`) and puts it before every path. A path without a prefix means our newest.
 """
 
 import re
@@ -49,14 +49,14 @@ class VersionTooNew(InvalidArgument):
 
 
 def parse_version(text: str) -> ApiVersion:
-    """`1.41`; parts that are missing or too many don't hurt, as in Docker's comparison."""
+    """Parse `1.41`; missing parts are 0 and further ones are ignored, as in Docker."""
     numbers = [int(part) for part in text.split(".") if part]
     major, minor = (*numbers, 0, 0)[:2]
     return ApiVersion(major, minor)
 
 
 def split_path(path: str) -> tuple[ApiVersion, str]:
-    """(version to speak, path without its prefix). Raises VersionTooOld or VersionTooNew."""
+    """Split a path into its API version and the rest. Raises VersionTooOld or VersionTooNew."""
     match = _PREFIX.fullmatch(path)
     if match is None:
         return MAXIMUM, path

@@ -41,6 +41,6 @@ class VolumesPruned(Wire, frozen=True, kw_only=True):
 
 
 class VolumeSent(Wire, frozen=True, kw_only=True):
-    """Not Docker's: the name of the node that has a copy now."""
+    """The name of the node that a volume was copied to. Docker lacks this."""
 
     Node: str = ""

@@ -1,11 +1,12 @@
 """Work beside other work: again and again, or read from while it runs."""
 
 import asyncio
+import signal
 from contextlib import suppress
 
 import pytest
 
-from sampan.lib.tasks import TaskGroup, read_while, repeat, tasks_beside
+from sampan.lib.tasks import TaskGroup, handle_signal, read_while, repeat, tasks_beside
 
 
 def test_what_fails_is_logged_and_done_again(caplog):
@@ -138,5 +139,17 @@ def test_a_group_that_ends_its_own_tasks_heeds_a_cancellation_from_outside(fails
         task.cancel()
         await asyncio.wait([task], timeout=1)
         assert task.cancelled()
+
+    asyncio.run(main())
+
+
+def test_a_signal_is_seen_while_the_loop_is_woken_a_thousand_times():
+    async def main():
+        seen = asyncio.Event()
+        handle_signal(signal.SIGUSR2, seen.set)
+        for _ in range(1000):
+            asyncio.get_running_loop().call_soon_threadsafe(int)
+        signal.raise_signal(signal.SIGUSR2)
+        await seen.wait()
 
     asyncio.run(main())

@@ -35,15 +35,15 @@ _ABSENT = object()
 
 
 class _Break(Exception):
-    """A jump, not an error."""
+    """Leaves a `range`."""
 
 
 class _Continue(Exception):
-    """A jump, not an error."""
+    """Skips to the next item of a `range`."""
 
 
 class Execution:
-    """One run; `name` is the template's name in messages, `offset` what was cut off before it."""
+    """One run of a template. `name` and `offset`, the columns cut off before it, go into errors."""
 
     def __init__(
         self,
@@ -66,6 +66,7 @@ class Execution:
         return "".join(self._out)
 
     def fail(self, node: Node, reason: str) -> TemplateError:
+        """Return the error for a node, with its place in the template."""
         before = self._text[: node.position]
         line = before.count("\n") + 1
         column = node.position - (before.rfind("\n") + 1)
@@ -79,20 +80,20 @@ class Execution:
             if isinstance(node, Text):
                 self._out.append(node.source)
             elif isinstance(node, Action):
-                value = self._pipeline(node.pipeline, dot)
+                value = self._evaluate_pipeline(node.pipeline, dot)
                 if not node.pipeline.names:
                     self._out.append(show(value))
             elif isinstance(node, Block):
-                self._block(node, dot)
+                self._run_block(node, dot)
             elif isinstance(node, Jump):
                 raise _Break if node.source == "break" else _Continue
 
-    def _block(self, node: Block, dot: object) -> None:
+    def _run_block(self, node: Block, dot: object) -> None:
         mark = len(self._variables)
         if node.source == "range":
-            self._range(node, dot)
+            self._run_range(node, dot)
         else:
-            value = self._pipeline(node.pipeline, dot)
+            value = self._evaluate_pipeline(node.pipeline, dot)
             inner = value if node.source == "with" else dot
             if truth(value):
                 self.run(node.body, inner)
@@ -100,10 +101,10 @@ class Execution:
                 self.run(node.otherwise, dot)
         del self._variables[mark:]
 
-    def _range(self, node: Block, dot: object) -> None:
+    def _run_range(self, node: Block, dot: object) -> None:
         names = node.pipeline.names
-        value = self._pipeline(node.pipeline, dot, declare=False)
-        items = self._items(node, value)
+        value = self._evaluate_pipeline(node.pipeline, dot, declare=False)
+        items = self._list_items(node, value)
         mark = len(self._variables)
         for key, item in items:
             if len(names) > 1:
@@ -121,7 +122,7 @@ class Execution:
         if not items:
             self.run(node.otherwise, dot)
 
-    def _items(self, node: Block, value: object) -> list[tuple[object, object]]:
+    def _list_items(self, node: Block, value: object) -> list[tuple[object, object]]:
         if value is None or isinstance(value, NoValue):
             return []
         if isinstance(value, dict) and not isinstance(value, GoStruct):
@@ -132,10 +133,10 @@ class Execution:
             return [(number, number) for number in range(value)]
         raise self.fail(node.pipeline, f"range can't iterate over {show(value)}")
 
-    def _pipeline(self, node: Pipeline, dot: object, *, declare: bool = True) -> object:
+    def _evaluate_pipeline(self, node: Pipeline, dot: object, *, declare: bool = True) -> object:
         value: object = _ABSENT
         for command in node.commands:
-            value = self._command(command, dot, value)
+            value = self._evaluate_command(command, dot, value)
         if declare and node.names:
             if node.declares:
                 self._variables.append((node.names[0], value))
@@ -150,25 +151,25 @@ class Execution:
                 return
         raise self.fail(node, f"undefined variable: {node.names[0]}")
 
-    def _command(self, node: Command, dot: object, final: object) -> object:
+    def _evaluate_command(self, node: Command, dot: object, final: object) -> object:
         first, *rest = node.arguments
         if isinstance(first, Function):
             return self._call(node, first, rest, dot, final)
         if isinstance(first, Field):
-            arguments = [self._value(argument, dot) for argument in rest]
+            arguments = [self._evaluate(argument, dot) for argument in rest]
             if final is not _ABSENT:
                 arguments.append(final)
-            return self._field(first, dot, arguments)
+            return self._read_field(first, dot, arguments)
         if rest or final is not _ABSENT:
             raise self.fail(first, f"can't give argument to non-function {first}")
-        return self._value(first, dot)
+        return self._evaluate(first, dot)
 
     def _call(
         self, node: Command, function: Function, rest: Sequence[Node], dot: object, final: object
     ) -> object:
         if function.name in {"and", "or"}:
             return self._short_circuit(function.name, rest, dot, final)
-        arguments = [self._value(argument, dot) for argument in rest]
+        arguments = [self._evaluate(argument, dot) for argument in rest]
         if final is not _ABSENT:
             arguments.append(final)
         least, most, run = self._functions[function.name]
@@ -186,36 +187,36 @@ class Execution:
     def _short_circuit(self, name: str, rest: Sequence[Node], dot: object, final: object) -> object:
         value: object = NO_VALUE
         for argument in rest:
-            value = self._value(argument, dot)
+            value = self._evaluate(argument, dot)
             if truth(value) == (name == "or"):
                 return value
         return value if final is _ABSENT else final
 
-    def _value(self, node: Node, dot: object) -> object:
+    def _evaluate(self, node: Node, dot: object) -> object:
         if isinstance(node, Constant):
             return node.value
         if isinstance(node, Dot):
             return dot
         if isinstance(node, Field):
-            return self._field(node, dot, [])
+            return self._read_field(node, dot, [])
         if isinstance(node, Variable):
-            return self._variable(node)
+            return self._read_variable(node)
         if isinstance(node, Group):
-            return self._pipeline(node.pipeline, dot)
+            return self._evaluate_pipeline(node.pipeline, dot)
         if isinstance(node, Function):
             return self._call(Command([node]), node, (), dot, _ABSENT)
         raise self.fail(node, "not an operand")
 
-    def _variable(self, node: Variable) -> object:
+    def _read_variable(self, node: Variable) -> object:
         for name, value in reversed(self._variables):
             if name == node.name:
                 return value
         raise self.fail(node, f"undefined variable: {node.name}")
 
-    def _field(self, node: Field, dot: object, arguments: list[object]) -> object:
-        value = dot if node.operand is None else self._value(node.operand, dot)
+    def _read_field(self, node: Field, dot: object, arguments: list[object]) -> object:
+        value = dot if node.operand is None else self._evaluate(node.operand, dot)
         for index, name in enumerate(node.names):
-            value = self._member(node, value, name)
+            value = self._read_member(node, value, name)
             if callable(value):
                 last = index == len(node.names) - 1
                 value = value(*map(show, arguments)) if last else value()
@@ -226,7 +227,7 @@ class Execution:
             )
         return value
 
-    def _member(self, node: Field, value: object, name: str) -> object:
+    def _read_member(self, node: Field, value: object, name: str) -> object:
         if isinstance(value, Record | GoStruct):
             try:
                 return value.find(name)

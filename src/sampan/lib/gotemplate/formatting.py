@@ -30,7 +30,7 @@ def sprintf(template: object, *values: object) -> str:
         elif not remaining:
             parts.append(f"%!{verb}(MISSING)")
         else:
-            parts.append(_one(options, verb, remaining.pop(0)))
+            parts.append(_format_value(options, verb, remaining.pop(0)))
     parts.append(text[position:])
     if remaining:
         extra = ", ".join(f"{type_name(value)}={show(value)}" for value in remaining)
@@ -38,10 +38,11 @@ def sprintf(template: object, *values: object) -> str:
     return "".join(parts)
 
 
-def _one(options: str, verb: str, value: object) -> str:
+def _format_value(options: str, verb: str, value: object) -> str:
+    """Format one value by a verb with its flags, width and precision."""
     flags = options[: len(options) - len(options.lstrip(_FLAGS))]
     width, _, precision = options[len(flags) :].partition(".")
-    body = _body(flags, verb, value, precision if "." in options else None)
+    body = _format_unpadded(flags, verb, value, precision if "." in options else None)
     if body is None:
         return f"%!{verb}({type_name(value)}={show(value)})"
     room = int(width or 0)
@@ -52,12 +53,12 @@ def _one(options: str, verb: str, value: object) -> str:
     return body.rjust(room)
 
 
-def _body(flags: str, verb: str, value: object, precision: str | None) -> str | None:
-    """None for a verb that isn't for this kind of value."""
+def _format_unpadded(flags: str, verb: str, value: object, precision: str | None) -> str | None:
+    """Format a value without padding; return None if the verb doesn't fit its type."""
     if verb == "T":
         return type_name(value)
     if isinstance(value, str):
-        return _text(verb, value if precision is None else value[: int(precision or 0)])
+        return _format_text(verb, value if precision is None else value[: int(precision or 0)])
     if verb == "v":
         return show(value)
     if isinstance(value, bool):
@@ -66,11 +67,11 @@ def _body(flags: str, verb: str, value: object, precision: str | None) -> str | 
         sign = "+" if "+" in flags and verb == "d" else ""
         return format(value, sign + verb) if verb in "dxXobc" else None
     if isinstance(value, float):
-        return _number(verb, value, precision)
+        return _format_number(verb, value, precision)
     return show(value) if verb in "sq" else None
 
 
-def _text(verb: str, value: str) -> str | None:
+def _format_text(verb: str, value: str) -> str | None:
     if verb in "vs":
         return value
     if verb in "xX":
@@ -79,7 +80,7 @@ def _text(verb: str, value: str) -> str | None:
     return encode(value) if verb == "q" else None
 
 
-def _number(verb: str, value: float, precision: str | None) -> str | None:
+def _format_number(verb: str, value: float, precision: str | None) -> str | None:
     if verb in "gG" and precision is None:
         text = format_float(value)
         return text.upper() if verb == "G" else text

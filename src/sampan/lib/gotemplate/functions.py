@@ -22,7 +22,7 @@ _JS = {"\\": "\\\\", "'": "\\'", '"': '\\"', "<": "\\u003C", ">": "\\u003E", "&"
 
 
 def _print(*values: object) -> str:
-    """fmt.Print: a space between operands when neither is text."""
+    """Join values as Go's fmt.Print does: with a space between two that aren't text."""
     parts: list[str] = []
     for index, value in enumerate(values):
         if index and not isinstance(value, str) and not isinstance(values[index - 1], str):
@@ -35,7 +35,7 @@ def _println(*values: object) -> str:
     return " ".join(map(show, values)) + "\n"
 
 
-def _length(value: object) -> int:
+def _measure(value: object) -> int:
     if isinstance(value, str):
         return len(value.encode())
     if isinstance(value, list | tuple | dict) and not isinstance(value, GoStruct):
@@ -73,7 +73,7 @@ def _slice(value: object, *bounds: object) -> object:
     return value[start : numbers[1]] if len(numbers) > 1 else value[start:]
 
 
-def _family(value: object) -> str:
+def _classify(value: object) -> str:
     if isinstance(value, bool):
         return "bool"
     if isinstance(value, int | float):
@@ -83,21 +83,21 @@ def _family(value: object) -> str:
     return "other"
 
 
-def _equal(first: object, *others: object) -> bool:
+def _is_equal(first: object, *others: object) -> bool:
     for other in others:
         if first is None or other is None or isinstance(first, NoValue):
             if first is other:
                 return True
             continue
-        if _family(first) != _family(other):
+        if _classify(first) != _classify(other):
             raise FunctionError("incompatible types for comparison")
         if first == other:
             return True
     return False
 
 
-def _less(first: object, second: object) -> bool:
-    if _family(first) != _family(second):
+def _is_less(first: object, second: object) -> bool:
+    if _classify(first) != _classify(second):
         raise FunctionError("incompatible types for comparison")
     if isinstance(first, str) and isinstance(second, str):
         return first < second
@@ -123,8 +123,8 @@ def _truncate(value: object, length: object) -> str:
     return text[:length] if isinstance(length, int) and length < len(text) else text
 
 
-def _title(value: object) -> str:
-    """A word begins after a space, or after a sign that ASCII has."""
+def _capitalize(value: object) -> str:
+    """Capitalize each word; words are separated by spaces and ASCII punctuation."""
     text = show(value)
     return "".join(
         character.upper() if index == 0 or _ends_word(text[index - 1]) else character
@@ -138,7 +138,7 @@ def _ends_word(character: str) -> bool:
     return character.isspace()
 
 
-def _urlquery(*values: object) -> str:
+def _escape_query(*values: object) -> str:
     from urllib.parse import quote_plus
 
     return quote_plus(_print(*values))
@@ -148,24 +148,24 @@ def _translate(table: dict[str, str], *values: object) -> str:
     return "".join(table.get(character, character) for character in _print(*values))
 
 
-def _not(value: object) -> bool:
+def _negate(value: object) -> bool:
     return not truth(value)
 
 
-def _differ(first: object, second: object) -> bool:
-    return not _equal(first, second)
+def _is_different(first: object, second: object) -> bool:
+    return not _is_equal(first, second)
 
 
-def _at_most(first: object, second: object) -> bool:
-    return _less(first, second) or _equal(first, second)
+def _is_at_most(first: object, second: object) -> bool:
+    return _is_less(first, second) or _is_equal(first, second)
 
 
-def _greater(first: object, second: object) -> bool:
-    return _less(second, first)
+def _is_greater(first: object, second: object) -> bool:
+    return _is_less(second, first)
 
 
-def _at_least(first: object, second: object) -> bool:
-    return _at_most(second, first)
+def _is_at_least(first: object, second: object) -> bool:
+    return _is_at_most(second, first)
 
 
 def _split(value: object, separator: object) -> list[str]:
@@ -183,8 +183,8 @@ def _upper(value: object) -> str:
 FUNCTIONS: Functions = {
     "and": (1, None, lambda *values: values[-1]),
     "or": (1, None, lambda *values: values[-1]),
-    "not": (1, 1, _not),
-    "len": (1, 1, _length),
+    "not": (1, 1, _negate),
+    "len": (1, 1, _measure),
     "index": (1, None, _index),
     "slice": (1, 4, _slice),
     "print": (0, None, _print),
@@ -192,17 +192,17 @@ FUNCTIONS: Functions = {
     "println": (0, None, _println),
     "html": (1, None, lambda *values: _translate(_HTML, *values)),
     "js": (1, None, lambda *values: _translate(_JS, *values)),
-    "urlquery": (1, None, _urlquery),
-    "eq": (1, None, _equal),
-    "ne": (2, 2, _differ),
-    "lt": (2, 2, _less),
-    "le": (2, 2, _at_most),
-    "gt": (2, 2, _greater),
-    "ge": (2, 2, _at_least),
+    "urlquery": (1, None, _escape_query),
+    "eq": (1, None, _is_equal),
+    "ne": (2, 2, _is_different),
+    "lt": (2, 2, _is_less),
+    "le": (2, 2, _is_at_most),
+    "gt": (2, 2, _is_greater),
+    "ge": (2, 2, _is_at_least),
     "json": (1, 1, to_json),
     "split": (2, 2, _split),
     "join": (2, 2, _join),
-    "title": (1, 1, _title),
+    "title": (1, 1, _capitalize),
     "lower": (1, 1, _lower),
     "upper": (1, 1, _upper),
     "pad": (3, 3, _pad),

@@ -21,6 +21,7 @@ _HEX_LENGTHS = {"x": 2, "u": 4, "U": 8}
 
 
 def fail(text: str, offset: int, reason: str) -> TemplateError:
+    """Return a parse error that names the line of `offset`."""
     line = text.count("\n", 0, offset) + 1
     return TemplateError(f"template: :{line}: {reason}")
 
@@ -43,16 +44,16 @@ def tokens(text: str) -> Iterator[Token]:
             inner += 1
         if literal:
             yield "text", position, literal
-        after = _comment_end(text, inner)
+        after = _find_comment_end(text, inner)
         if after:
             position, trim = after
             continue
         yield "open", start, "{{"
-        position, trim = yield from _action(text, inner)
+        position, trim = yield from _scan_action(text, inner)
 
 
-def _comment_end(text: str, inner: int) -> tuple[int, bool] | None:
-    """Where the comment that starts here ends, and whether it trims; None: not a comment."""
+def _find_comment_end(text: str, inner: int) -> tuple[int, bool] | None:
+    """Return the end of a comment that starts here, and whether it trims; None if there is none."""
     begin = inner
     while begin < len(text) and text[begin] in _BLANK:
         begin += 1
@@ -70,8 +71,8 @@ def _comment_end(text: str, inner: int) -> tuple[int, bool] | None:
     raise fail(text, begin, "comment ends before closing delimiter")
 
 
-def _action(text: str, position: int) -> Generator[Token, None, tuple[int, bool]]:
-    """Yields the tokens of one action; returns where the text goes on and whether to trim it."""
+def _scan_action(text: str, position: int) -> Generator[Token, None, tuple[int, bool]]:
+    """Yield the tokens of one action; return where the text goes on and whether to trim it."""
     while position < len(text):
         character = text[position]
         if text.startswith("}}", position):
@@ -87,7 +88,7 @@ def _action(text: str, position: int) -> Generator[Token, None, tuple[int, bool]
             yield "space", position, " "
             position = end
             continue
-        token = _token(text, position)
+        token = _scan_token(text, position)
         yield token
         position += len(token[2])
     raise fail(text, position, "unclosed action")
@@ -96,21 +97,21 @@ def _action(text: str, position: int) -> Generator[Token, None, tuple[int, bool]
 _QUOTES = {'"': "string", "`": "raw", "'": "char"}
 
 
-def _token(text: str, position: int) -> Token:
+def _scan_token(text: str, position: int) -> Token:
     character = text[position]
     if character in _QUOTES:
-        return _QUOTES[character], position, text[position : _quoted_end(text, position)]
+        return _QUOTES[character], position, text[position : _find_closing_quote(text, position)]
     if text.startswith(":=", position):
         return ":=", position, ":="
     if character in "=|(),":
         return character, position, character
     following = text[position + 1 : position + 2]
     if character.isdecimal() or (character in "+-." and following.isdecimal()):
-        return _number(text, position)
-    return _word(text, position)
+        return _scan_number(text, position)
+    return _scan_word(text, position)
 
 
-def _word(text: str, position: int) -> Token:
+def _scan_word(text: str, position: int) -> Token:
     character = text[position]
     end = position + 1
     while end < len(text) and (text[end].isalnum() or text[end] == "_"):
@@ -125,14 +126,14 @@ def _word(text: str, position: int) -> Token:
     raise fail(text, position, f'unexpected "{character}" in command')
 
 
-def _number(text: str, position: int) -> Token:
+def _scan_number(text: str, position: int) -> Token:
     end = position + 1
     while end < len(text) and (text[end].isalnum() or text[end] in "._"):
         end += 1
     return "number", position, text[position:end]
 
 
-def _quoted_end(text: str, position: int) -> int:
+def _find_closing_quote(text: str, position: int) -> int:
     quote = text[position]
     if quote == "`":
         if end := text.find("`", position + 1) + 1:
@@ -151,7 +152,7 @@ def _quoted_end(text: str, position: int) -> int:
 
 
 def unquote(quoted: str) -> str:
-    """The text of a Go string or character literal."""
+    """Return the text of a Go string or character literal."""
     body = quoted[1:-1]
     if quoted[0] == "`" or "\\" not in body:
         return body

@@ -33,9 +33,9 @@ _WORDS: dict[str, object] = {"true": True, "false": False, "nil": None}
 
 
 def parse(text: str, functions: Container[str]) -> list[Node]:
-    """The template's nodes. Raises TemplateError."""
+    """Parse a template into nodes; `functions` are the names it may call. Raises TemplateError."""
     parser = _Parser(text, functions)
-    nodes, stop = parser.block()
+    nodes, stop = parser.parse_nodes()
     if stop:
         raise parser.fail(f"unexpected {{{{{stop}}}}}")
     return nodes
@@ -67,8 +67,10 @@ class _Parser:
         while self.peek()[0] == "space":
             self._next += 1
 
-    def block(self, *, inside: str = "") -> tuple[list[Node], str]:
-        """Nodes up to `end` or `else` (returned) or the end of the text ("")."""
+    def parse_nodes(self, *, inside: str = "") -> tuple[list[Node], str]:
+        """Parse nodes up to `end` or `else`; return them with that word, or "" at the text's
+        end.
+        """
         nodes: list[Node] = []
         while self._next < len(self._tokens):
             kind, offset, value = self.take()
@@ -83,9 +85,9 @@ class _Parser:
                     if value == "end":
                         self._close(value)
                     return nodes, value
-                nodes.append(self._keyword(offset, value))
+                nodes.append(self._parse_keyword(offset, value))
                 continue
-            nodes.append(Action(self._pipeline("command")))
+            nodes.append(Action(self._parse_pipeline("command")))
             self._close("command")
         if inside:
             raise fail(self.text, len(self.text), "unexpected EOF")
@@ -97,7 +99,7 @@ class _Parser:
         if kind != "close":
             raise self.fail(f'unexpected "{value}" in {where}')
 
-    def _keyword(self, offset: int, keyword: str) -> Node:
+    def _parse_keyword(self, offset: int, keyword: str) -> Node:
         if keyword in {"break", "continue"}:
             self._close(keyword)
             if not self._ranges:
@@ -105,13 +107,13 @@ class _Parser:
             return Jump(offset, keyword)
         if keyword in {"define", "template", "block"}:
             raise self.fail(f"{{{{{keyword}}}}} is not available in a format")
-        return self._control(offset, keyword)
+        return self._parse_control(offset, keyword)
 
-    def _control(self, offset: int, keyword: str) -> Block:
-        pipeline = self._pipeline(keyword)
+    def _parse_control(self, offset: int, keyword: str) -> Block:
+        pipeline = self._parse_pipeline(keyword)
         self._close(keyword)
         self._ranges += keyword == "range"
-        body, stop = self.block(inside=keyword)
+        body, stop = self.parse_nodes(inside=keyword)
         self._ranges -= keyword == "range"
         otherwise: list[Node] = []
         if stop == "else":
@@ -119,16 +121,16 @@ class _Parser:
             kind, position, value = self.peek()
             if kind == "word" and value in {"if", "with"}:
                 self.take()
-                otherwise = [self._control(position, value)]
+                otherwise = [self._parse_control(position, value)]
             else:
                 self._close("else")
-                otherwise, stop = self.block(inside=keyword)
+                otherwise, stop = self.parse_nodes(inside=keyword)
                 if stop == "else":
                     raise self.fail("expected end; found {{else}}")
         return Block(offset, keyword, pipeline, body, otherwise)
 
     def _take_declared(self) -> tuple[list[str], bool]:
-        """Variables before `:=` or `=`; nothing is consumed when there are none."""
+        """Take the variables before `:=` or `=`, if any; return them and whether it was `:=`."""
         start = self._next
         names: list[str] = []
         while True:
@@ -146,13 +148,13 @@ class _Parser:
         self._next = start
         return [], False
 
-    def _pipeline(self, where: str) -> Pipeline:
+    def _parse_pipeline(self, where: str) -> Pipeline:
         self.skip_space()
         offset = self.peek()[1]
         names, declares = self._take_declared()
         commands: list[Command] = []
         while True:
-            arguments = self._operands()
+            arguments = self._parse_operands()
             if arguments:
                 commands.append(Command(arguments))
             elif self.peek()[0] == "|" or commands:
@@ -165,20 +167,20 @@ class _Parser:
             raise self.fail(f"missing value for {where}")
         return Pipeline(offset, commands, names, declares=declares)
 
-    def _operands(self) -> list[Node]:
+    def _parse_operands(self) -> list[Node]:
         arguments: list[Node] = []
         while True:
             self.skip_space()
             kind, _, value = self.peek()
             if kind in {"close", "|", ")"}:
                 return arguments
-            operand = self._operand()
+            operand = self._parse_operand()
             if operand is None:
                 raise self.fail(f'unexpected "{value}" in operand' if value else "unexpected EOF")
             arguments.append(operand)
 
-    def _operand(self) -> Node | None:
-        operand = self._term()
+    def _parse_operand(self) -> Node | None:
+        operand = self._parse_term()
         if operand is None or self.peek()[0] != "field":
             return operand
         position = self.peek()[1]
@@ -192,7 +194,7 @@ class _Parser:
             return Field(position, source, [*operand.names, *names])
         return Field(position, source, names, operand)
 
-    def _term(self) -> Node | None:
+    def _parse_term(self) -> Node | None:
         kind, offset, value = self.take()
         if kind == "field":
             return Field(offset, value, [value[1:]])
@@ -201,29 +203,29 @@ class _Parser:
         if kind == "variable":
             return Variable(offset, value)
         if kind == "word":
-            return self._word(offset, value)
+            return self._parse_word(offset, value)
         if kind in {"string", "raw"}:
             return Constant(offset, value, unquote(value))
         if kind == "char":
             return Constant(offset, value, ord(unquote(value)))
         if kind == "number":
-            return Constant(offset, value, self._number(value))
+            return Constant(offset, value, self._parse_number(value))
         if kind == "(":
-            pipeline = self._pipeline("parenthesized pipeline")
+            pipeline = self._parse_pipeline("parenthesized pipeline")
             self.skip_space()
             if self.take()[0] != ")":
                 raise self.fail("unclosed left paren")
             return Group(offset, pipeline)
         return None
 
-    def _word(self, offset: int, value: str) -> Node:
+    def _parse_word(self, offset: int, value: str) -> Node:
         if value in _WORDS:
             return Constant(offset, value, _WORDS[value])
         if value not in self.functions:
             raise self.fail(f'function "{value}" not defined')
         return Function(offset, value)
 
-    def _number(self, value: str) -> object:
+    def _parse_number(self, value: str) -> object:
         try:
             return int(value, 0)
         except ValueError:

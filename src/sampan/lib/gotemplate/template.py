@@ -12,9 +12,9 @@ if TYPE_CHECKING:
 
 
 class Template:
-    """Raises TemplateError when `text` can't be parsed; see `Execution` for `name`, `offset`.
+    """A parsed Go template. Raises TemplateError if `text` is invalid.
 
-    `functions` are those that a template may call.
+    `functions` are those that it may call. `name` and `offset` go into error messages.
     """
 
     def __init__(
@@ -27,7 +27,7 @@ class Template:
         self._nodes = parse(text, functions)
 
     def render(self, data: object) -> str:
-        """The text for `data`. Raises TemplateError."""
+        """Run the template over `data` and return its output. Raises TemplateError."""
         execution = Execution(
             self._text,
             data,

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class NoValue:
-    """What a missing key of a map yields."""
+    """The value of a map's missing key."""
 
     def __bool__(self) -> bool:
         return False
@@ -37,7 +37,7 @@ class GoStruct(dict[str, object]):
         self.defaults = defaults or {}
 
     def find(self, name: str) -> object:
-        """The member; raises KeyError."""
+        """Return a member. Raises KeyError."""
         return self[name] if name in self else self.defaults[name]
 
 
@@ -69,7 +69,7 @@ class Record:
         self.item = item
 
     def find(self, name: str) -> object:
-        """The field's value; raises KeyError."""
+        """Compute a field's value. Raises KeyError."""
         return self.columns[name][1](self.item)
 
     def to_json(self) -> str:
@@ -79,13 +79,14 @@ class Record:
 
 
 def truth(value: object) -> bool:
+    """Return whether Go's templates count the value as true."""
     if isinstance(value, GoStruct | Record):
         return True
     return bool(value)
 
 
 def show(value: object) -> str:
-    """As fmt.Print writes it."""
+    """Format a value as Go's fmt.Print does."""
     if isinstance(value, str):
         return value
     if value is None:
@@ -110,26 +111,26 @@ def _show_many(value: dict[str, object] | list[object] | tuple[object, ...]) -> 
 
 
 def to_json(value: object) -> str:
-    return value.to_json() if isinstance(value, Record) else encode(_plain(value))
+    return value.to_json() if isinstance(value, Record) else encode(_make_plain(value))
 
 
-def _plain(value: object) -> object:
-    """Without the marks of this module, maps sorted as Go sorts them."""
+def _make_plain(value: object) -> object:
+    """Convert a value to plain JSON data, with maps sorted as Go sorts them."""
     if isinstance(value, NoValue | NilList | NilMap):
         return None
     if isinstance(value, GoStruct):
-        return {key: _plain(member) for key, member in value.items()}
+        return {key: _make_plain(member) for key, member in value.items()}
     if isinstance(value, dict):
-        return {key: _plain(value[key]) for key in sorted(value)}
+        return {key: _make_plain(value[key]) for key in sorted(value)}
     if isinstance(value, list | tuple):
-        return [_plain(member) for member in value]
+        return [_make_plain(member) for member in value]
     if isinstance(value, Record):
-        return {name: _plain(value.find(name)) for name in sorted(value.columns)}
+        return {name: _make_plain(value.find(name)) for name in sorted(value.columns)}
     return value
 
 
 def type_name(value: object) -> str:
-    """Go's name of the type, for messages."""
+    """Return Go's name for the value's type, for messages."""
     if isinstance(value, Record):
         return value.type_name
     if isinstance(value, bool):

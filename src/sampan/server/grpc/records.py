@@ -1,4 +1,4 @@
-"""The methods on /grpc that tell of builds that have been: their records, and blobs by digest.
+"""The gRPC methods for the build history: records of past builds, and blobs by digest.
 
 `docker buildx history` reads records over Control, and the logs and attestations that they name
 over containerd's Content service. Blobs of images are there, too.
@@ -43,7 +43,7 @@ class RecordServices:
         return {
             f"{_CONTROL}ListenBuildHistory": self._listen,
             f"{_CONTROL}UpdateBuildHistory": unary(HistoryUpdate, self._update),
-            INFO: unary(InfoRequest, self._info),
+            INFO: unary(InfoRequest, self._describe_blob),
             READ: self._read,
         }
 
@@ -65,20 +65,21 @@ class RecordServices:
             await self.history.pin(request.Ref, pinned=request.Pinned)
         return Empty()
 
-    async def _info(self, request: InfoRequest) -> Message:
-        path = await self.workers.run(self._find, request.digest)
+    async def _describe_blob(self, request: InfoRequest) -> Message:
+        path = await self.workers.run(self._find_blob, request.digest)
         return ContentInfoResponse(BlobInfo(request.digest, path.stat().st_size))
 
     async def _read(self, stream: Stream) -> None:
         request = await read(stream, ReadContentRequest)
-        path = await self.workers.run(self._find, request.digest)
-        pieces = _pieces(path, request.offset, request.size)
+        path = await self.workers.run(self._find_blob, request.digest)
+        pieces = _read_pieces(path, request.offset, request.size)
         offset = request.offset
         while data := await self.workers.run(next, pieces, b""):
             await stream.send(encode(ReadContentResponse(offset, data)))
             offset += len(data)
 
-    def _find(self, digest: str) -> Path:
+    def _find_blob(self, digest: str) -> Path:
+        """Return the file of a blob of the history or of an image. Raises NotFound."""
         found = self.history.blob(digest)
         if found is not None:
             return found
@@ -88,7 +89,8 @@ class RecordServices:
         return self.content.path(known)
 
 
-def _pieces(path: Path, offset: int, size_bytes: int) -> Iterator[bytes]:
+def _read_pieces(path: Path, offset: int, size_bytes: int) -> Iterator[bytes]:
+    """Yield `size_bytes` of a file from `offset` on, in chunks; 0 means up to its end."""
     with path.open("rb") as source:
         source.seek(offset)
         left = size_bytes if size_bytes > 0 else path.stat().st_size

@@ -1,8 +1,7 @@
 """The methods that BuildKit's clients call on /grpc: Control, and LLBBridge for one build each.
 
-Messages in, messages out; what they mean is engine/builds/buildkit's, where LLBBridge's methods
-are, too: frontends in containers call the same. A method that isn't in the table is answered
-UNIMPLEMENTED, which is how clients find out what an engine has.
+This module only decodes and encodes messages; the work is done in engine/builds/buildkit. A method
+that isn't in the table is answered UNIMPLEMENTED, which is how clients find out what an engine has.
 """
 
 from collections.abc import Mapping
@@ -48,10 +47,10 @@ class BuildServices:
     def methods(self) -> Mapping[str, Handler]:
         return {
             f"{_CONTROL}Solve": unary(SolveRequest, self._solve),
-            f"{_CONTROL}Status": self._status,
+            f"{_CONTROL}Status": self._send_status,
             f"{_CONTROL}ListWorkers": unary(Empty, self._list_workers),
-            f"{_CONTROL}Info": unary(Empty, self._info),
-            f"{_CONTROL}DiskUsage": unary(DiskUsageRequest, self._disk_usage),
+            f"{_CONTROL}Info": unary(Empty, self._report_version),
+            f"{_CONTROL}DiskUsage": unary(DiskUsageRequest, self._list_cache),
             f"{_CONTROL}Prune": self._prune,
             **make_methods(self.bridge, self.worker),
         }
@@ -59,7 +58,7 @@ class BuildServices:
     async def _solve(self, request: SolveRequest) -> Message:
         return SolveResponse(dict(await self.solves.solve(request)))
 
-    async def _status(self, stream: Stream) -> None:
+    async def _send_status(self, stream: Stream) -> None:
         request = await read(stream, StatusRequest)
         async for update in self.solves.watch(request.Ref):
             await stream.send(encode(update))
@@ -67,13 +66,15 @@ class BuildServices:
     async def _list_workers(self, _: Empty) -> Message:
         return ListWorkersResponse([self.worker.record()])
 
-    async def _info(self, _: Empty) -> Message:
+    async def _report_version(self, _: Empty) -> Message:
         return InfoResponse(make_version())
 
-    async def _disk_usage(self, request: DiskUsageRequest) -> Message:
+    async def _list_cache(self, request: DiskUsageRequest) -> Message:
         filters = parse_terms(request.filter)
         records = await self.cache.records()
-        return DiskUsageResponse([_usage(one) for one in records if matches(one, filters)])
+        return DiskUsageResponse(
+            [_make_usage_record(one) for one in records if matches(one, filters)]
+        )
 
     async def _prune(self, stream: Stream) -> None:
         request = await read(stream, PruneRequest)
@@ -86,10 +87,10 @@ class BuildServices:
             min_free_bytes=request.minFreeSpace,
         )
         for record in (await self.cache.prune(wish)).records:
-            await stream.send(encode(_usage(record)))
+            await stream.send(encode(_make_usage_record(record)))
 
 
-def _usage(record: CacheRecord) -> UsageRecord:
+def _make_usage_record(record: CacheRecord) -> UsageRecord:
     return UsageRecord(
         ID=record.id,
         InUse=record.in_use,

@@ -1,9 +1,9 @@
-"""POST /sampan/run: what `sampan run` asks for instead of four requests.
+"""POST /sampan/run: create, attach, start and wait in one request, for `sampan run`.
 
 The query has `name` and `platform` of a creation, `stdin`, `stdout`, `stderr` and `detachKeys` of
 an attach, and `detach` for a client that leaves when the container runs. The body is a creation's.
-What is wrong with it is a status. Else the connection becomes a raw one: the client sends the
-standard input, and gets frames (8-byte headers, with a terminal too). Those of stream 4 are JSON:
+An invalid request gets an error status. Otherwise the connection is hijacked: the client sends the
+standard input, and gets frames (8-byte headers, with a terminal too). Frames of stream 4 are JSON:
 
     {"Id": "0123...", "Warnings": []}                 it's made, and about to be started
     {"Started": true}                                 from now on output may come
@@ -31,7 +31,7 @@ from sampan.wire import codec
 from sampan.wire.containers import CreateRequest
 from sampan.wire.stdcopy import HEADER, Stream, frame
 
-NEWS = 4  # a stream that Docker doesn't have
+STATUS_STREAM = 4  # a stream that Docker doesn't have
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -52,7 +52,7 @@ class AttendedRouter:
             read_only_below=call.version >= READ_ONLY_BELOW_SINCE,
         )
         warnings = [*run.created.warnings, *port_warnings(request, call.version)]
-        shown = _Shown(run, warnings, stays=not call.flag("detach"))
+        shown = _RunSession(run, warnings, stays=not call.flag("detach"))
         try:
             await bridge(await upgrade(call, tty=False), shown)
         finally:
@@ -61,13 +61,13 @@ class AttendedRouter:
         return Handed()
 
 
-class _Shown:
-    """The run as `bridge` wants it."""
+class _RunSession:
+    """A run as a session for `bridge`: its output, with status frames before and after."""
 
     def __init__(self, run: AttendedRun, warnings: list[str], *, stays: bool) -> None:
         self._run = run
         self._stays = stays
-        self._frames = self._tell(warnings)
+        self._frames = self._run_and_report(warnings)
 
     async def read(self) -> bytes:
         return await anext(self._frames, b"")
@@ -83,17 +83,18 @@ class _Shown:
     async def aclose(self) -> None:
         await self._frames.aclose()  # type: ignore[attr-defined]  # it's a generator
 
-    async def _tell(self, warnings: list[str]) -> AsyncIterator[bytes]:
+    async def _run_and_report(self, warnings: list[str]) -> AsyncIterator[bytes]:
+        """Start the container; yield its status frames and, unless detached, its output."""
         run = self._run
-        yield _news({"Id": run.created.id, "Warnings": warnings})
+        yield _frame_status({"Id": run.created.id, "Warnings": warnings})
         try:
             await run.start()
         except Exception as error:  # noqa: BLE001 - told to the client
             failure = expected(error, what=f"run {run.created.id}")
             told = {"Status": status_of(failure), "Message": text_of(failure)}
-            yield _news({"Error": told})
+            yield _frame_status({"Error": told})
             return
-        yield _news({"Started": True})
+        yield _frame_status({"Started": True})
         if not self._stays:
             return
         session = run.session
@@ -101,9 +102,9 @@ class _Shown:
             yield frame(Stream.STDOUT, data) if session.tty else data
         outcome = await run.outcome()
         flaw = {"Error": {"Message": outcome.error}} if outcome.error else {}
-        yield _news({"StatusCode": outcome.exit_code, **flaw})
+        yield _frame_status({"StatusCode": outcome.exit_code, **flaw})
 
 
-def _news(what: dict[str, Any]) -> bytes:
+def _frame_status(what: dict[str, Any]) -> bytes:
     text = codec.encode(what)
-    return HEADER.pack(NEWS, len(text)) + text
+    return HEADER.pack(STATUS_STREAM, len(text)) + text

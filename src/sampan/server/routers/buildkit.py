@@ -49,7 +49,7 @@ class NoUpgrade(InvalidArgument):
 
 
 class ClientServices:
-    """See sessions.Caller: the services of the client at the other end."""
+    """The gRPC services of a build's client, as the engine calls them (`rpc.calls.Caller`)."""
 
     def __init__(self, connection: GrpcConnection, methods: frozenset[str]) -> None:
         self._connection = connection
@@ -69,24 +69,24 @@ class BuildKitRouter:
 
     def routes(self) -> list[Route]:
         return [
-            Route("POST", "/session", self.session),
-            Route("POST", "/grpc", self.grpc),
+            Route("POST", "/session", self.serve_session),
+            Route("POST", "/grpc", self.serve_grpc),
         ]
 
-    async def grpc(self, call: Call) -> web.StreamResponse:
+    async def serve_grpc(self, call: Call) -> web.StreamResponse:
         _check_upgrade(call)
         connection = GrpcConnection(
             call.connection,
             calls_out=False,
-            methods={**self._methods, _NESTED_SESSION: self._nested_session},
+            methods={**self._methods, _NESTED_SESSION: self._serve_nested_session},
             greeting=b"" if call.connection.direct else SWITCH,
-            unexpected=_unexpected,
-            headers=_tell_time,
+            unexpected=_convert_failure,
+            headers=_make_time_header,
         )
         await connection.run()
         return Handed()
 
-    async def session(self, call: Call) -> web.StreamResponse:
+    async def serve_session(self, call: Call) -> web.StreamResponse:
         _check_upgrade(call)
         identifier = call.request.headers.get(_SESSION_ID, "")
         self._sessions.check_free(identifier)
@@ -96,7 +96,7 @@ class BuildKitRouter:
         await self._serve(identifier, methods, connection, shared_key)
         return Handed()
 
-    async def _nested_session(self, stream: Stream) -> None:
+    async def _serve_nested_session(self, stream: Stream) -> None:
         identifier = stream.headers.get(_SESSION_ID.lower(), "")
         self._sessions.check_free(identifier)
         methods = stream.values(_SESSION_METHOD.lower())
@@ -113,7 +113,7 @@ class BuildKitRouter:
     async def _serve(
         self, identifier: str, methods: Sequence[str], connection: GrpcConnection, shared_key: str
     ) -> None:
-        """A session, until its connection ends."""
+        """Register a client's session, and keep it until its connection ends."""
         client = ClientServices(connection, frozenset(method.lower() for method in methods))
         watching = asyncio.ensure_future(_watch_health(client, connection))
         try:
@@ -126,12 +126,12 @@ class BuildKitRouter:
             connection.close()
 
 
-def _tell_time() -> Metadata:
-    """By which clients know for how long a build has been running."""
+def _make_time_header() -> Metadata:
+    """Return the header with the engine's time, from which clients compute a build's duration."""
     return [("buildkit-current-timestamp", gotime.format_ns(gotime.now_ns()))]
 
 
-def _unexpected(error: Exception, path: str) -> SampanError:
+def _convert_failure(error: Exception, path: str) -> SampanError:
     return expected(error, what=path)
 
 
@@ -142,6 +142,7 @@ def _check_upgrade(call: Call) -> None:
 
 
 async def _watch_health(client: ClientServices, connection: GrpcConnection) -> None:
+    """Ask the session for its health at intervals; close it after two failures in a row."""
     failures = 0
     while client.supports(HEALTH) and failures < HEALTH_FAILURES:
         await asyncio.sleep(HEALTH_INTERVAL_S)

@@ -25,32 +25,32 @@ class ContainerFilesRouter:
             Route("HEAD", "/containers/{id}/archive", self.stat),
             Route("GET", "/containers/{id}/archive", self.read),
             Route("PUT", "/containers/{id}/archive", self.write),
-            Route("GET", "/containers/{id}/changes", self.changes),
+            Route("GET", "/containers/{id}/changes", self.list_changes),
             Route("GET", "/containers/{id}/export", self.export),
             Route("POST", "/commit", self.commit),
         ]
 
     async def stat(self, call: Call) -> web.Response:
-        facts = await self._archives.stat(call.params["id"], _path(call))
+        facts = await self._archives.stat(call.params["id"], _read_path(call))
         return web.Response(headers={STAT_HEADER: facts.header()})
 
     async def read(self, call: Call) -> web.StreamResponse:
         outlet = SocketOutlet(call)
-        facts, chunks = await self._archives.get(call.params["id"], _path(call), outlet)
+        facts, chunks = await self._archives.get(call.params["id"], _read_path(call), outlet)
         headers = {STAT_HEADER: facts.header()}
         return await streams.raw(call, chunks, TAR, headers=headers, outlet=outlet)
 
     async def write(self, call: Call) -> web.Response:
         await self._archives.put(
             call.params["id"],
-            _path(call),
+            _read_path(call),
             call.chunks(),
             keep_directories=call.flag("noOverwriteDirNonDir"),
             as_user=call.flag("copyUIDGID"),
         )
         return call.empty(200)
 
-    async def changes(self, call: Call) -> web.Response:
+    async def list_changes(self, call: Call) -> web.Response:
         found = list(await self._changes.list(call.params["id"]))
         return call.reply(found or None)
 
@@ -73,7 +73,7 @@ class ContainerFilesRouter:
         return call.reply({"Id": await self._changes.commit(request)}, status=201)
 
 
-def _path(call: Call) -> str:
+def _read_path(call: Call) -> str:
     path = call.text("path")
     if not path:
         raise InvalidArgument("bad parameter: path cannot be empty")

@@ -31,12 +31,12 @@ class ContainerIoRouter:
             Route("POST", "/containers/{id}/attach", self.attach),
             Route("GET", "/containers/{id}/attach/ws", self.attach_websocket),
             Route("POST", "/containers/{id}/resize", self.resize),
-            Route("GET", "/containers/{id}/logs", self.logs),
+            Route("GET", "/containers/{id}/logs", self.send_logs),
         ]
 
     async def attach(self, call: Call) -> web.StreamResponse:
         try:
-            session = await self._attacher.attach(call.params["id"], _attach_options(call))
+            session = await self._attacher.attach(call.params["id"], _read_attach_options(call))
         except SampanError as error:  # dockerd writes this one as plain text
             body = f"{text_of(error)}\r\n".encode()
             return web.Response(status=status_of(error), body=body, content_type=RAW)
@@ -47,7 +47,7 @@ class ContainerIoRouter:
         return Handed()
 
     async def attach_websocket(self, call: Call) -> web.StreamResponse:
-        options = _attach_options(call)
+        options = _read_attach_options(call)
         if call.version < WEBSOCKET_STREAMS_SINCE:
             options = replace(options, stdin=True, stdout=True, stderr=True)
         session = await self._attacher.attach(call.params["id"], options)
@@ -63,7 +63,7 @@ class ContainerIoRouter:
         await self._attacher.resize(call.params["id"], rows=rows, columns=columns)
         return call.empty(200)
 
-    async def logs(self, call: Call) -> web.StreamResponse:
+    async def send_logs(self, call: Call) -> web.StreamResponse:
         options = LogOptions(
             stdout=call.flag("stdout"),
             stderr=call.flag("stderr"),
@@ -78,7 +78,7 @@ class ContainerIoRouter:
         return await streams.raw(call, chunks, content_type(call, tty=tty), at_once=True)
 
 
-def _attach_options(call: Call) -> AttachOptions:
+def _read_attach_options(call: Call) -> AttachOptions:
     return AttachOptions(
         stdin=call.flag("stdin"),
         stdout=call.flag("stdout"),
@@ -90,11 +90,12 @@ def _attach_options(call: Call) -> AttachOptions:
 
 
 def tail(text: str) -> int | None:
-    """Lines from the end; `all` and what is no number mean all, as in dockerd."""
+    """Parse the number of last lines to show. Anything but a number means all, as in dockerd."""
     return int(text) if text.isdecimal() else None
 
 
 def moment_ns(call: Call, name: str) -> int:
+    """Return a time in the query as Unix nanoseconds, 0 if absent. Raises InvalidArgument."""
     text = call.text(name)
     if not text or text == "0":
         return 0

@@ -1,4 +1,4 @@
-"""/system/df: what takes the disk."""
+"""/system/df: the disk space that images, containers, volumes and the build cache take."""
 
 from aiohttp import web
 
@@ -20,9 +20,9 @@ class DiskUsageRouter:
         self._usage = usage
 
     def routes(self) -> list[Route]:
-        return [Route("GET", "/system/df", self.disk_usage, ApiVersion(1, 25))]
+        return [Route("GET", "/system/df", self.measure, ApiVersion(1, 25))]
 
-    async def disk_usage(self, call: Call) -> web.Response:
+    async def measure(self, call: Call) -> web.Response:
         kinds = frozenset(call.texts("type")) or USAGE_KINDS
         for kind in sorted(kinds - USAGE_KINDS):
             raise InvalidArgument(f"unknown object type: {kind}")

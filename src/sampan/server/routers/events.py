@@ -1,4 +1,4 @@
-"""GET /events: what happened since a moment, then what happens, until a moment or for ever."""
+"""GET /events: past events since a moment, then new ones, until a moment or for ever."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -36,15 +36,18 @@ class EventsRouter:
         self._events = events
 
     def routes(self) -> list[Route]:
-        return [Route("GET", "/events", self.events)]
+        return [Route("GET", "/events", self.send_events)]
 
-    async def events(self, call: Call) -> web.StreamResponse:
-        since_ns, until_ns = _moment(call.text("since")), _moment(call.text("until"))
+    async def send_events(self, call: Call) -> web.StreamResponse:
+        since_ns, until_ns = (
+            _parse_moment_ns(call.text("since")),
+            _parse_moment_ns(call.text("until")),
+        )
         if since_ns is not None and until_ns is not None and until_ns < since_ns:
             raise InvalidArgument("`since` time cannot be after `until` time")
         wanted = call.filters()
-        kind = _content_type(call)
-        found = self._select(since_ns, until_ns, wanted, _encoder(call, kind))
+        kind = _choose_content_type(call)
+        found = self._select(since_ns, until_ns, wanted, _make_encoder(call, kind))
         return await streams.raw(call, found, kind, at_once=True)
 
     async def _select(
@@ -54,6 +57,9 @@ class EventsRouter:
         wanted: Filters,
         encode: Callable[[Event], bytes],
     ) -> AsyncIterator[bytes]:
+        """Yield the encoded events that pass the filters: first from the history, then live
+        ones.
+        """
         # Subscribing and reading history happen without a pause between: no gap, no doubles.
         with self._events.subscribe() as live:
             if since_ns is not None or until_ns is not None:
@@ -65,12 +71,13 @@ class EventsRouter:
                 left_s = (until_ns - gotime.now_ns()) / gotime.NANOS
                 if left_s <= 0:
                     return
-            async for event in _until(live, left_s):
+            async for event in _follow_for(live, left_s):
                 if matches(event, wanted):
                     yield encode(event)
 
 
-async def _until(live: Subscription[Event], left_s: float | None) -> AsyncIterator[Event]:
+async def _follow_for(live: Subscription[Event], left_s: float | None) -> AsyncIterator[Event]:
+    """Yield live events for `left_s` seconds; None means for ever."""
     try:
         async with asyncio.timeout(left_s):
             async for event in live:
@@ -79,7 +86,7 @@ async def _until(live: Subscription[Event], left_s: float | None) -> AsyncIterat
         return
 
 
-def _moment(text: str) -> int | None:
+def _parse_moment_ns(text: str) -> int | None:
     if not text:
         return None
     try:
@@ -88,20 +95,21 @@ def _moment(text: str) -> int | None:
         raise InvalidArgument(f'strconv.ParseInt: parsing "{text}": invalid syntax') from None
 
 
-def _content_type(call: Call) -> str:
-    """From API 1.52 on what the client accepts, if it's one of ours."""
+def _choose_content_type(call: Call) -> str:
+    """Return the first offered content type that the client accepts, or plain JSON."""
     accepted = call.request.headers.get("Accept", "")
     offered = [kind for kind, since in _KINDS.items() if call.version >= since]
     return next((kind for kind in offered if kind in accepted), JSON)
 
 
-def _encoder(call: Call, kind: str) -> Callable[[Event], bytes]:
+def _make_encoder(call: Call, kind: str) -> Callable[[Event], bytes]:
     begin = _RECORD if kind == _SEQUENCE else b""
     repeats = call.answers < recent.SINCE
     return lambda event: begin + encode(event, repeats=repeats)
 
 
 def encode(event: Event, *, repeats: bool = True) -> bytes:
+    """Return an event as a line of JSON; with `repeats` it has the members dropped in API 1.52."""
     message = event_message(
         kind=event.type,
         action=event.action,
@@ -115,18 +123,18 @@ def encode(event: Event, *, repeats: bool = True) -> bytes:
 
 
 def matches(event: Event, wanted: Filters) -> bool:
-    """Whether an event passes the filters of GET /events."""
+    """Return whether an event passes the filters of GET /events."""
     return (
-        _action_matches(event.action, wanted)
+        _matches_action(event.action, wanted)
         and wanted.match_exact("type", event.type)
         and wanted.match_exact("scope", event.scope)
-        and all(_actor_matches(event, wanted, key) for key in _ACTORS)
-        and _image_matches(event, wanted)
+        and all(_matches_actor(event, wanted, key) for key in _ACTORS)
+        and _matches_image(event, wanted)
         and wanted.match_labels(event.attributes)
     )
 
 
-def _action_matches(action: str, wanted: Filters) -> bool:
+def _matches_action(action: str, wanted: Filters) -> bool:
     if "event" not in wanted:
         return True
     return any(
@@ -135,7 +143,7 @@ def _action_matches(action: str, wanted: Filters) -> bool:
     )
 
 
-def _actor_matches(event: Event, wanted: Filters, key: str) -> bool:
+def _matches_actor(event: Event, wanted: Filters, key: str) -> bool:
     if key not in wanted:
         return True
     name = event.attributes.get("name", "")
@@ -144,14 +152,14 @@ def _actor_matches(event: Event, wanted: Filters, key: str) -> bool:
     )
 
 
-def _image_matches(event: Event, wanted: Filters) -> bool:
+def _matches_image(event: Event, wanted: Filters) -> bool:
     if "image" not in wanted:
         return True
     name = event.attributes.get("image" if event.type == "container" else "name", "")
-    known = {event.actor_id, name, _without_tag(event.actor_id), _without_tag(name)}
+    known = {event.actor_id, name, _strip_tag(event.actor_id), _strip_tag(name)}
     return any(value in known for value in wanted.get("image"))
 
 
-def _without_tag(name: str) -> str:
+def _strip_tag(name: str) -> str:
     head, colon, tail = name.rpartition(":")
     return head if colon and "/" not in tail else name

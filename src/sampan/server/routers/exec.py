@@ -68,11 +68,11 @@ LARGEST_EXTENT = 0xFFFF  # struct winsize has 16 bits for each
 
 
 def size_of(call: Call) -> tuple[int, int]:
-    """(rows, columns) of a resize. Raises InvalidArgument in Docker's words."""
-    return _extent(call, "h", "height"), _extent(call, "w", "width")
+    """Return the rows and columns of a resize request. Raises InvalidArgument."""
+    return _read_extent(call, "h", "height"), _read_extent(call, "w", "width")
 
 
-def _extent(call: Call, name: str, what: str) -> int:
+def _read_extent(call: Call, name: str, what: str) -> int:
     text = call.request.query.get(name, "")
     digits = text.removeprefix("-")
     if not (digits.isascii() and digits.isdecimal()):

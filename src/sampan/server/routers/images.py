@@ -29,8 +29,6 @@ COUNTED_SINCE = ApiVersion(1, 51)  # `Containers` of the list is counted from th
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class ImagesRouter:
-    """What is known about images, and their names."""
-
     listing: ImageListing
     inspector: ImageInspector
     tagger: Tagger
@@ -45,8 +43,10 @@ class ImagesRouter:
             Route("GET", "/images/search", self.search),
             Route("POST", "/images/prune", self.prune, ApiVersion(1, 25)),
             Route("GET", "/images/{name:.*}/json", self.inspect),
-            Route("GET", "/images/{name:.*}/history", self.history),
-            Route("GET", "/images/{name:.*}/attestations", self.attestations, ApiVersion(1, 55)),
+            Route("GET", "/images/{name:.*}/history", self.show_history),
+            Route(
+                "GET", "/images/{name:.*}/attestations", self.list_attestations, ApiVersion(1, 55)
+            ),
             Route("POST", "/images/{name:.*}/tag", self.tag),
             Route("DELETE", "/images/{name:.*}", self.remove),
             Route("DELETE", "/images/", self.remove),  # `docker rmi ''`
@@ -61,7 +61,7 @@ class ImagesRouter:
             raise InvalidArgument("conflicting options: identity requires manifests=1")
         found = await self.listing.list(
             all_=call.flag("all"),
-            filters=_list_filters(call),
+            filters=_read_filters(call),
             shared_size=call.flag("shared-size"),
             containers=call.version >= COUNTED_SINCE,
             manifests=call.version >= MANIFESTS_SINCE and call.flag("manifests"),
@@ -78,7 +78,7 @@ class ImagesRouter:
         shown = inspect_for(call.version, found)
         return call.reply_plain(recent.image(shown, call.answers))
 
-    async def attestations(self, call: Call) -> web.Response:
+    async def list_attestations(self, call: Call) -> web.Response:
         platforms = call.every_platform()
         if len(platforms) > 1:
             raise InvalidArgument("only one platform can be asked for")
@@ -90,7 +90,7 @@ class ImagesRouter:
         )
         return call.reply(found)
 
-    async def history(self, call: Call) -> web.Response:
+    async def show_history(self, call: Call) -> web.Response:
         name = call.params["name"]
         return call.reply(await self.inspector.history(name, platform=call.platform()))
 
@@ -124,8 +124,8 @@ class ImagesRouter:
         return call.reply(await self.distribution.inspect(name, credentials=call.credentials()))
 
 
-def _list_filters(call: Call) -> Filters:
-    """Clients older than API 1.25 give a pattern in `filter`."""
+def _read_filters(call: Call) -> Filters:
+    """Return the list's filters, including the name pattern that old clients give as `filter`."""
     filters = call.filters()
     pattern = call.text("filter")
     return Filters({**filters.values, "reference": (pattern,)}) if pattern else filters

@@ -21,7 +21,11 @@ from sampan.wire.stats import ContainerStats
 
 
 class KeptRows:
-    """`shape` is what the clients' API version makes of a summary."""
+    """A cache of the JSON rows of the last `docker ps`.
+
+    Making a row takes far longer than seeing that it hasn't changed. `shape` adapts a summary to
+    the clients' API version.
+    """
 
     def __init__(
         self, shape: Callable[[ContainerSummary], ContainerSummary] = lambda row: row
@@ -30,6 +34,7 @@ class KeptRows:
         self._last: dict[str, tuple[Row, msgspec.Raw]] = {}
 
     def encode(self, rows: Iterable[Row]) -> list[msgspec.Raw]:
+        """Return the JSON of each row, reusing unchanged ones; the cache then holds only these."""
         self._last = {row.container.id: self._encode(row) for row in rows}
         return [encoded for _, encoded in self._last.values()]
 
@@ -53,13 +58,13 @@ class InspectionRouter:
         return [
             Route("GET", "/containers/json", self.list),
             Route("GET", "/containers/{id:.*}/json", self.inspect),
-            Route("GET", "/containers/{id}/top", self.top),
-            Route("GET", "/containers/{id}/stats", self.stats),
+            Route("GET", "/containers/{id}/top", self.list_processes),
+            Route("GET", "/containers/{id}/stats", self.send_stats),
         ]
 
     async def list(self, call: Call) -> web.Response:
         found = await self.lister.rows(
-            _list_filters(call),
+            _read_filters(call),
             everything=call.flag("all"),
             limit=call.integer("limit") or 0,
             size=call.flag("size"),
@@ -74,13 +79,13 @@ class InspectionRouter:
             return call.reply(shown)
         return call.reply_plain(recent.container(codec.to_plain(shown)))
 
-    async def top(self, call: Call) -> web.Response:
+    async def list_processes(self, call: Call) -> web.Response:
         table = await self.processes.top(call.params["id"], call.text("ps_args", "-ef"))
         return call.reply(
             {"Processes": [list(row) for row in table.rows], "Titles": list(table.titles)}
         )
 
-    async def stats(self, call: Call) -> web.StreamResponse:
+    async def send_stats(self, call: Call) -> web.StreamResponse:
         follow = call.flag("stream", default=True)
         samples = self.sampler.stream(
             call.params["id"], follow=follow, one_shot=call.flag("one-shot")
@@ -96,8 +101,8 @@ async def _encode(
         yield codec.encode(recent.stats(codec.to_plain(sample)) if is_recent else sample)
 
 
-def _list_filters(call: Call) -> Filters:
-    """`before` and `since` were parameters of their own once."""
+def _read_filters(call: Call) -> Filters:
+    """Return the list's filters, including the old parameters `before` and `since`."""
     filters = call.filters()
     old = {name: (call.text(name),) for name in ("before", "since") if call.text(name)}
     return Filters({**filters.values, **old}) if old else filters

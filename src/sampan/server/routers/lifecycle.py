@@ -1,4 +1,4 @@
-"""Containers from create to remove: what changes their state, and waiting for its change."""
+"""The routes that create, start, stop, change and remove containers, and wait for them."""
 
 from collections.abc import AsyncIterator
 from typing import Any
@@ -90,13 +90,13 @@ class LifecycleRouter:
 
     async def stop(self, call: Call) -> web.Response:
         await self.stopper.stop(
-            call.params["id"], timeout_s=call.integer("t"), signal_name=_stop_signal(call)
+            call.params["id"], timeout_s=call.integer("t"), signal_name=_read_stop_signal(call)
         )
         return call.empty()
 
     async def restart(self, call: Call) -> web.Response:
         await self.stopper.restart(
-            call.params["id"], timeout_s=call.integer("t"), signal_name=_stop_signal(call)
+            call.params["id"], timeout_s=call.integer("t"), signal_name=_read_stop_signal(call)
         )
         return call.empty()
 
@@ -113,10 +113,12 @@ class LifecycleRouter:
         return call.empty()
 
     async def wait(self, call: Call) -> web.StreamResponse:
-        """Headers go out before the end is known: `docker run` starts only after them."""
+        """Send the headers at once and the exit code later: `docker run` starts after the
+        headers.
+        """
         condition = call.text("condition") if call.version >= CONDITIONS_SINCE else ""
         ticket = self.waiter.register(call.params["id"], condition)
-        return await streams.raw(call, _outcome(ticket), JSON, at_once=True)
+        return await streams.raw(call, _encode_outcome(ticket), JSON, at_once=True)
 
     async def rename(self, call: Call) -> web.Response:
         await self.renamer.rename(call.params["id"], call.text("name"))
@@ -148,11 +150,11 @@ class LifecycleRouter:
         )
 
 
-def _stop_signal(call: Call) -> str | None:
+def _read_stop_signal(call: Call) -> str | None:
     return call.text("signal") or None if call.version >= STOP_SIGNAL_SINCE else None
 
 
-async def _outcome(ticket: Ticket) -> AsyncIterator[bytes]:
+async def _encode_outcome(ticket: Ticket) -> AsyncIterator[bytes]:
     try:
         outcome = await ticket.result()
         answer: dict[str, Any] = {"StatusCode": outcome.exit_code}

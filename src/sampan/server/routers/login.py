@@ -1,4 +1,4 @@
-"""/auth: whether a registry takes a user's password."""
+"""/auth: check a user's password at a registry."""
 
 from aiohttp import web
 
@@ -14,9 +14,9 @@ class LoginRouter:
         self._logins = logins
 
     def routes(self) -> list[Route]:
-        return [Route("POST", "/auth", self.auth)]
+        return [Route("POST", "/auth", self.log_in)]
 
-    async def auth(self, call: Call) -> web.Response:
+    async def log_in(self, call: Call) -> web.Response:
         auth = await call.body(AuthConfig)
         token = await self._logins.login(keychain.from_auth_config(auth))
         return call.reply(AuthResult(IdentityToken=token))

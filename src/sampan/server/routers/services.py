@@ -29,10 +29,10 @@ class ServicesRouter:
             Route("DELETE", "/services/{id}", self.remove),
             Route("POST", "/services/{id}/update", self.update),
             Route("POST", "/services/{id}/rebalance", self.rebalance),
-            Route("GET", "/services/{id}/logs", self.logs),
-            Route("GET", "/tasks", self.tasks),
-            Route("GET", "/tasks/{id}", self.task),
-            Route("GET", "/tasks/{id}/logs", self.task_logs),
+            Route("GET", "/services/{id}/logs", self.send_logs),
+            Route("GET", "/tasks", self.list_tasks),
+            Route("GET", "/tasks/{id}", self.inspect_task),
+            Route("GET", "/tasks/{id}/logs", self.send_task_logs),
         ]
 
     async def list(self, call: Call) -> web.Response:
@@ -69,22 +69,22 @@ class ServicesRouter:
         await self._swarm.control.services.remove(call.params["id"])
         return call.empty(200)
 
-    async def tasks(self, call: Call) -> web.Response:
+    async def list_tasks(self, call: Call) -> web.Response:
         return call.reply(self._swarm.control.tasks.list(call.filters()))
 
-    async def task(self, call: Call) -> web.Response:
+    async def inspect_task(self, call: Call) -> web.Response:
         return call.reply(self._swarm.control.tasks.inspect(call.params["id"]))
 
-    async def logs(self, call: Call) -> web.StreamResponse:
-        opened = self._swarm.control.logs.of_service(call.params["id"], _log_request(call))
-        return await _stream(call, *opened)
+    async def send_logs(self, call: Call) -> web.StreamResponse:
+        opened = self._swarm.control.logs.of_service(call.params["id"], _read_log_request(call))
+        return await _stream_logs(call, *opened)
 
-    async def task_logs(self, call: Call) -> web.StreamResponse:
-        opened = self._swarm.control.logs.of_task(call.params["id"], _log_request(call))
-        return await _stream(call, *opened)
+    async def send_task_logs(self, call: Call) -> web.StreamResponse:
+        opened = self._swarm.control.logs.of_task(call.params["id"], _read_log_request(call))
+        return await _stream_logs(call, *opened)
 
 
-async def _stream(
+async def _stream_logs(
     call: Call,
     is_raw: bool,
     chunks: AsyncIterator[bytes],
@@ -92,7 +92,7 @@ async def _stream(
     return await streams.raw(call, chunks, content_type(call, tty=is_raw), at_once=True)
 
 
-def _log_request(call: Call) -> "LogRequest":
+def _read_log_request(call: Call) -> "LogRequest":
     from sampan.swarm.control.logs import LogRequest
     from sampan.swarm.messages import LogOptions
 

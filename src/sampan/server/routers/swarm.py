@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 class Swarm(Protocol):
     @property
     def control(self) -> "Control":
-        """Raises where this node is no manager, with what a client shall read."""
+        """The manager's API. Raises an error for clients if this node is no manager."""
         ...
 
     async def init(self, request: InitRequest) -> str: ...
@@ -40,10 +40,10 @@ class SwarmRouter:
             Route("POST", "/swarm/join", self.join),
             Route("POST", "/swarm/leave", self.leave),
             Route("POST", "/swarm/update", self.update),
-            Route("GET", "/swarm/unlockkey", self.unlock_key),
+            Route("GET", "/swarm/unlockkey", self.show_unlock_key),
             Route("POST", "/swarm/unlock", self.unlock),
-            Route("GET", "/nodes", self.nodes),
-            Route("GET", "/nodes/{id}", self.node),
+            Route("GET", "/nodes", self.list_nodes),
+            Route("GET", "/nodes/{id}", self.inspect_node),
             Route("POST", "/nodes/{id}/update", self.update_node),
             Route("DELETE", "/nodes/{id}", self.remove_node),
         ]
@@ -74,7 +74,7 @@ class SwarmRouter:
         )
         return call.empty(200)
 
-    async def unlock_key(self, call: Call) -> web.Response:
+    async def show_unlock_key(self, call: Call) -> web.Response:
         return call.reply(self._swarm.control.cluster.unlock_key())
 
     async def unlock(self, call: Call) -> web.Response:
@@ -82,10 +82,10 @@ class SwarmRouter:
         await self._swarm.unlock(request.UnlockKey)
         return call.empty(200)
 
-    async def nodes(self, call: Call) -> web.Response:
+    async def list_nodes(self, call: Call) -> web.Response:
         return call.reply(self._swarm.control.nodes.list(call.filters()))
 
-    async def node(self, call: Call) -> web.Response:
+    async def inspect_node(self, call: Call) -> web.Response:
         return call.reply(self._swarm.control.nodes.inspect(call.params["id"]))
 
     async def update_node(self, call: Call) -> web.Response:

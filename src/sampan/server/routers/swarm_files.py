@@ -20,26 +20,26 @@ class SwarmFilesRouter:
 
     def routes(self) -> list[Route]:
         return [
-            Route("GET", "/secrets", self.secrets),
+            Route("GET", "/secrets", self.list_secrets),
             Route("POST", "/secrets/create", self.create_secret),
-            Route("GET", "/secrets/{id}", self.secret),
+            Route("GET", "/secrets/{id}", self.inspect_secret),
             Route("DELETE", "/secrets/{id}", self.remove_secret),
             Route("POST", "/secrets/{id}/update", self.update_secret),
-            Route("GET", "/configs", self.configs),
+            Route("GET", "/configs", self.list_configs),
             Route("POST", "/configs/create", self.create_config),
-            Route("GET", "/configs/{id}", self.config),
+            Route("GET", "/configs/{id}", self.inspect_config),
             Route("DELETE", "/configs/{id}", self.remove_config),
             Route("POST", "/configs/{id}/update", self.update_config),
         ]
 
-    async def secrets(self, call: Call) -> web.Response:
+    async def list_secrets(self, call: Call) -> web.Response:
         return call.reply(self._swarm.control.secrets.list(call.filters()))
 
     async def create_secret(self, call: Call) -> web.Response:
         spec = await call.body(SecretSpec)
         return call.reply(await self._swarm.control.secrets.create(spec), status=201)
 
-    async def secret(self, call: Call) -> web.Response:
+    async def inspect_secret(self, call: Call) -> web.Response:
         return call.reply(self._swarm.control.secrets.inspect(call.params["id"]))
 
     async def remove_secret(self, call: Call) -> web.Response:
@@ -48,18 +48,20 @@ class SwarmFilesRouter:
 
     async def update_secret(self, call: Call) -> web.Response:
         spec = await call.body(SecretSpec)
-        version = _version(call, "secret")
-        await self._swarm.control.secrets.update(call.params["id"], version, spec, _asked(call))
+        version = _read_version(call, "secret")
+        await self._swarm.control.secrets.update(
+            call.params["id"], version, spec, _read_edition_request(call)
+        )
         return call.empty(200)
 
-    async def configs(self, call: Call) -> web.Response:
+    async def list_configs(self, call: Call) -> web.Response:
         return call.reply(self._swarm.control.configs.list(call.filters()))
 
     async def create_config(self, call: Call) -> web.Response:
         spec = await call.body(ConfigSpec)
         return call.reply(await self._swarm.control.configs.create(spec), status=201)
 
-    async def config(self, call: Call) -> web.Response:
+    async def inspect_config(self, call: Call) -> web.Response:
         return call.reply(self._swarm.control.configs.inspect(call.params["id"]))
 
     async def remove_config(self, call: Call) -> web.Response:
@@ -68,19 +70,21 @@ class SwarmFilesRouter:
 
     async def update_config(self, call: Call) -> web.Response:
         spec = await call.body(ConfigSpec)
-        version = _version(call, "config")
-        await self._swarm.control.configs.update(call.params["id"], version, spec, _asked(call))
+        version = _read_version(call, "config")
+        await self._swarm.control.configs.update(
+            call.params["id"], version, spec, _read_edition_request(call)
+        )
         return call.empty(200)
 
 
-def _asked(call: Call) -> "Asked":
-    """Ours: `content` (new, previous) and `then` (a signal, restart, nothing)."""
+def _read_edition_request(call: Call) -> "Asked":
+    """Read our own parameters: `content` (new, previous), `then` (a signal, restart, nothing)."""
     from sampan.swarm.control.editions import Asked
 
     return Asked(content=call.text("content"), reaction=call.text("then"))
 
 
-def _version(call: Call, kind: str) -> int:
+def _read_version(call: Call, kind: str) -> int:
     text = call.text("version")
     if not text.isdecimal():
         raise InvalidArgument(f"invalid {kind} version")

@@ -1,4 +1,4 @@
-"""/_ping, /version, /info: the engine about itself."""
+"""/_ping, /version and /info: facts about the engine itself."""
 
 from collections.abc import Callable, Mapping
 
@@ -25,8 +25,9 @@ class SystemRouter:
         buildkit: bool = True,
         on_client: Callable[[], None] | None = None,
     ) -> None:
-        """Without `buildkit` clients are told to prefer the classic builder. `on_client` is told
-        that a docker CLI begins: it sends HEAD before its command."""
+        """Without `buildkit`, clients are advised to use the classic builder. `on_client` is called
+        when a docker CLI begins a command, which it does with `HEAD /_ping`.
+        """
         self._on_client = on_client
         self._builder = {"Builder-Version": "2" if buildkit else "1"}
         self._system = system
@@ -35,8 +36,8 @@ class SystemRouter:
         return [
             Route("GET", "/_ping", self.ping),
             Route("HEAD", "/_ping", self.ping),
-            Route("GET", "/version", self.version),
-            Route("GET", "/info", self.info),
+            Route("GET", "/version", self.show_version),
+            Route("GET", "/info", self.show_info),
         ]
 
     async def ping(self, call: Call) -> web.Response:
@@ -45,20 +46,20 @@ class SystemRouter:
             body = b""
             if self._on_client is not None:
                 self._on_client()
-        headers = {**PING_HEADERS, **self._builder, "Swarm": self._swarm_word()}
+        headers = {**PING_HEADERS, **self._builder, "Swarm": self._describe_swarm()}
         return web.Response(body=body, headers=headers)
 
-    def _swarm_word(self) -> str:
-        """As dockerd: the node's state, for members with their part in the swarm."""
+    def _describe_swarm(self) -> str:
+        """Return the ping's `Swarm` header: the node's state, and a member's role."""
         swarm = self._system.standing()
         if swarm.LocalNodeState != "active":
             return swarm.LocalNodeState
         return "active/manager" if swarm.ControlAvailable else "active/worker"
 
-    async def version(self, call: Call) -> web.Response:
+    async def show_version(self, call: Call) -> web.Response:
         return call.reply(self._system.version())
 
-    async def info(self, call: Call) -> web.Response:
+    async def show_info(self, call: Call) -> web.Response:
         found = self._system.info()
         warnings = [*(found.Warnings or ()), *(found.Swarm.Warnings or ())]
         shown = to_plain(replace(found, Warnings=warnings or None))

@@ -1,6 +1,7 @@
-"""POST /sampan/containers: what `sampan compose up` asks for instead of two requests a container.
+"""POST /sampan/containers: create and start many containers in one request, for `sampan compose
+up`.
 
-The answer is a stream of JSON objects, one for each thing that happened:
+The answer is a stream of JSON objects, one for each creation, start or failure:
 
     {"Name": "x-web-1", "Id": "0123...", "Warnings": []}
     {"Name": "x-web-1", "Started": true}
@@ -34,11 +35,11 @@ class TogetherRouter:
 
     async def bring_up(self, call: Call) -> web.StreamResponse:
         request = await call.body(BringUpRequest)
-        wanted = [_read(call, one) for one in request.Containers]
-        return await streams.raw(call, _tell(self.together.bring_up(wanted)), JSON)
+        wanted = [_read_container(call, one) for one in request.Containers]
+        return await streams.raw(call, _encode_reports(self.together.bring_up(wanted)), JSON)
 
 
-def _read(call: Call, wanted: WantedContainer) -> Wanted:
+def _read_container(call: Call, wanted: WantedContainer) -> Wanted:
     return Wanted(
         name=wanted.Name,
         request=adapt(wanted.Config, call.answers),
@@ -48,15 +49,15 @@ def _read(call: Call, wanted: WantedContainer) -> Wanted:
     )
 
 
-async def _tell(news: AsyncIterator[Sequence[News]]) -> AsyncIterator[bytes]:
+async def _encode_reports(news: AsyncIterator[Sequence[News]]) -> AsyncIterator[bytes]:
     try:
         async for happened in news:
-            yield b"".join(codec.encode({"Name": one.name, **_what(one)}) for one in happened)
+            yield b"".join(codec.encode({"Name": one.name, **_describe(one)}) for one in happened)
     finally:
         await news.aclose()  # type: ignore[attr-defined]  # it's a generator
 
 
-def _what(news: News) -> dict[str, Any]:
+def _describe(news: News) -> dict[str, Any]:
     if news.created is not None:
         return {"Id": news.created.id, "Warnings": news.created.warnings}
     if news.failure is not None:

@@ -88,12 +88,12 @@ class TransfersRouter:
 
     async def save(self, call: Call) -> web.StreamResponse:
         names = [name for text in call.texts("names") for name in text.split(",")]
-        return await self._saved(call, names)
+        return await self._send_archive(call, names)
 
     async def save_one(self, call: Call) -> web.StreamResponse:
-        return await self._saved(call, [call.params["name"]])
+        return await self._send_archive(call, [call.params["name"]])
 
-    async def _saved(self, call: Call, names: Sequence[str]) -> web.StreamResponse:
+    async def _send_archive(self, call: Call, names: Sequence[str]) -> web.StreamResponse:
         outlet = SocketOutlet(call)
         chunks = self.saver.save(names, call.every_platform(), outlet)
         return await streams.raw(call, chunks, TAR, outlet=outlet)

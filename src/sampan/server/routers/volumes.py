@@ -29,7 +29,7 @@ class ClusterVolumeAsked(Unsupported):
 
 class VolumeSending(Protocol):
     async def send(self, name: str, node: str) -> str:
-        """A copy for another node of the swarm; that one's name."""
+        """Copy a volume to another node of the swarm; return that node's name."""
         ...
 
 
@@ -63,7 +63,7 @@ class VolumesRouter:
         return call.reply(await self._volumes.inspect(call.params["name"]))
 
     async def send(self, call: Call) -> web.Response:
-        """Not Docker's. Returns when the copy is there."""
+        """Copy a volume to another node, and answer when it is there. Docker lacks this route."""
         node = await self._sending.send(call.params["name"], call.text("node"))
         return call.reply(VolumeSent(Node=node))
 
