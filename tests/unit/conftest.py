@@ -1,8 +1,20 @@
-"""Commands that run within the test's process may leave nothing of theirs in it."""
+"""Run `async def` tests, and keep commands under test from changing the test's process."""
 
+import asyncio
+import inspect
 import os
 
 import pytest
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem):
+    test = pyfuncitem.obj
+    if not inspect.iscoroutinefunction(test):
+        return None
+    names = inspect.signature(test).parameters
+    asyncio.run(test(**{name: pyfuncitem.funcargs[name] for name in names}))
+    return True
 
 
 @pytest.fixture(autouse=True)

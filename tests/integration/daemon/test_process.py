@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from integration.reliability.outcome import eventually
 from programs import program
 
 pytestmark = pytest.mark.integration
@@ -55,6 +56,11 @@ class Process:
         status, out, err = self.docker("info", "--format", "{{json .}}")
         assert status == 0, err
         return json.loads(out)
+
+    def reload(self, settings, said="configuration reloaded"):
+        (self.home / "daemon.json").write_text(json.dumps(settings))
+        self.child.send_signal(signal.SIGHUP)
+        assert eventually(lambda: said in self.log.read_text(), 60)
 
     def end(self, number=signal.SIGTERM):
         if self.child.poll() is None:
@@ -109,14 +115,6 @@ def test_detached_daemon_answers_when_the_command_returns(tmp_path):
     assert "systemd not told" not in (tmp_path / "data/daemon.log").read_text()
 
 
-def test_stop_removes_socket_and_pidfile_and_exits_with_zero(start):
-    daemon = start().ready()
-    assert (daemon.home / "d.pid").read_text() == str(daemon.child.pid)
-    assert daemon.end() == 0
-    assert not daemon.path.exists()
-    assert not (daemon.home / "d.pid").exists()
-
-
 def test_killed_daemon_leaves_nothing_in_the_way_of_the_next(start):
     first = start().ready()
     identity = first.info()["ID"]
@@ -125,71 +123,38 @@ def test_killed_daemon_leaves_nothing_in_the_way_of_the_next(start):
     assert start().ready().info()["ID"] == identity
 
 
-def test_second_daemon_on_a_data_root_is_refused(start):
+def test_second_daemon_on_a_data_root_or_an_exec_root_is_refused(start, tmp_path):
+    """With the same exec root it would take the first one's containers for leftovers."""
     first = start().ready()
-    second = start(name="other")
-    assert second.child.wait(60) == 1
-    assert f"is in use by another daemon (pid {first.child.pid})" in second.log.read_text()
+    others = ("--data-root", tmp_path / "data2", "--exec-root", tmp_path / "exec-d")
+    for flags, root in (((), "data"), (others, "exec-d")):
+        second = start(*flags, name="other")
+        assert second.child.wait(60) == 1
+        said = f"{tmp_path / root} is in use by another daemon (pid {first.child.pid})"
+        assert said in second.log.read_text()
     assert first.docker("version")[0] == 0
 
 
-def test_second_daemon_on_an_exec_root_is_refused(start, tmp_path):
-    """It would take the first one's containers for leftovers."""
-    first = start().ready()
-    root = tmp_path / "exec-d"
-    second = start("--data-root", tmp_path / "data2", "--exec-root", root, name="other")
-    assert second.child.wait(60) == 1
-    said = f"{root} is in use by another daemon (pid {first.child.pid})"
-    assert said in second.log.read_text()
-
-
-def test_hangup_reloads_the_file(start):
+@pytest.mark.parametrize("invalid", [{"nosuch": 1}, {"default-runtime": "mine"}])
+def test_hangup_takes_over_all_of_the_file_or_nothing(start, invalid):
     daemon = start().ready()
     assert daemon.info()["Labels"] == []
-    (daemon.home / "daemon.json").write_text('{"labels": ["a=b"], "debug": true}')
-    daemon.child.send_signal(signal.SIGHUP)
-    deadline = time.monotonic() + 60
-    while daemon.info()["Labels"] != ["a=b"]:
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-    assert daemon.info()["Debug"] is True
-    (daemon.home / "daemon.json").write_text('{"nosuch": 1}')
-    daemon.child.send_signal(signal.SIGHUP)
-    time.sleep(0.2)
-    assert daemon.info()["Labels"] == ["a=b"]
-
-
-def test_reload_takes_over_what_new_containers_get(start):
-    daemon = start().ready()
     settings = {"runtimes": {"mine": {"path": "crun"}}, "default-runtime": "mine", "mtu": 1400}
     settings |= {"default-shm-size": "1m", "default-stop-timeout": 3, "max-concurrent-uploads": 1}
-    (daemon.home / "daemon.json").write_text(json.dumps(settings))
-    daemon.child.send_signal(signal.SIGHUP)
-    deadline = time.monotonic() + 60
-    while b"configuration reloaded" not in daemon.log.read_bytes():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
-    assert "configuration reloaded needs_restart=mtu" in daemon.log.read_text()
-    assert daemon.info()["DefaultRuntime"] == "mine"
-    (daemon.home / "daemon.json").write_text('{"default-runtime": "mine"}')
-    daemon.child.send_signal(signal.SIGHUP)
-    while b"reload refused" not in daemon.log.read_bytes():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
-    assert daemon.info()["DefaultRuntime"] == "mine"
+    settings |= {"labels": ["a=b"], "debug": True}
+    daemon.reload(settings, "configuration reloaded needs_restart=mtu\n")
+    daemon.reload(invalid, "reload refused")
+    info = daemon.info()
+    assert (info["Labels"], info["Debug"], info["DefaultRuntime"]) == (["a=b"], True, "mine")
 
 
 def test_reload_is_an_event_and_reaches_registries_and_the_log(start):
     daemon = start().ready()
     now = time.time()
     settings = {"insecure-registries": ["reg.test:5000"], "registry-mirrors": ["http://m.test"]}
-    (daemon.home / "daemon.json").write_text(json.dumps({**settings, "log-level": "debug"}))
-    daemon.child.send_signal(signal.SIGHUP)
+    daemon.reload({**settings, "log-level": "debug"})
     words = ("events", "--since", str(now), "--filter", "type=daemon", "--format", "{{.Action}}")
-    deadline = time.monotonic() + 60
-    while not (events := daemon.docker(*words, "--until", str(time.time()))[1]):
-        assert time.monotonic() < deadline
-    assert events == "reload\n"
+    assert daemon.docker(*words, "--until", str(time.time()))[1] == "reload\n"
     found = daemon.info()["RegistryConfig"]
     assert found["IndexConfigs"]["reg.test:5000"]["Secure"] is False
     assert found["Mirrors"] == ["http://m.test/"]
@@ -265,12 +230,15 @@ def test_sockets_of_systemd_are_served_and_left_in_place(tmp_path):
     assert path.exists()
 
 
-def test_stop_with_nothing_running_leaves_nothing_in_the_kernel(start):
+def test_stop_with_nothing_running_leaves_no_socket_no_pidfile_and_nothing_in_the_kernel(start):
     daemon = start().ready()
     bridge = daemon.log.read_text().rpartition("bridge=")[2].split()[0]
     tag = bridge.removeprefix("sampan")
     assert Path(f"/sys/class/net/{bridge}").exists()
+    assert (daemon.home / "d.pid").read_text() == str(daemon.child.pid)
     assert daemon.end() == 0
+    assert not daemon.path.exists()
+    assert not (daemon.home / "d.pid").exists()
     assert not Path(f"/sys/class/net/{bridge}").exists()
     tables = subprocess.run(
         ["nft", "list", "tables"], capture_output=True, text=True, check=True

@@ -5,13 +5,13 @@ import signal
 import socket
 import ssl
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
 import trustme
 
 from integration.harness import BUSYBOX, SAMPAN, Engine, docker_cli
+from integration.reliability.outcome import eventually
 
 pytestmark = pytest.mark.integration
 
@@ -23,6 +23,7 @@ class Guarded:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
+        self.environment = {"HOME": str(folder), "PATH": os.environ["PATH"]}
         authority, stranger = trustme.CA(), trustme.CA()
         authority.cert_pem.write_to_path(folder / "ca.pem")
         self.authority = authority
@@ -51,19 +52,19 @@ class Guarded:
             *("-H", f"tcp://127.0.0.1:{self.port}"),
         ]
 
-    def run(self, program, *words, certificate="client", stdin=b"", check=True):
-        environment = {
-            **{key: value for key, value in os.environ.items() if not key.startswith("DOCKER_")},
-            "DOCKER_CLI_HINTS": "false",
-            "HOME": str(self.folder),
-        }
+    def attach(self, program, *words):
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+        argv = [program, *self.flags(), "attach", *words]
+        return subprocess.Popen(argv, env=self.environment, **pipes)
+
+    def run(self, program, *words, certificate="client", flags=None, stdin=b"", check=True):
         done = subprocess.run(
-            [program, *self.flags(certificate), *words],
+            [program, *(flags or self.flags(certificate)), *words],
             input=stdin,
             capture_output=True,
             check=False,
             timeout=25,
-            env=environment,
+            env=self.environment,
         )
         assert not check or done.returncode == 0, done.stderr.decode()
         return done
@@ -90,27 +91,14 @@ def test_client_with_a_certificate_is_served(guarded, program):
 
 @pytest.mark.parametrize("certificate", ["stranger", None])
 def test_client_without_a_certificate_of_ours_is_turned_away(guarded, program, certificate):
-    if certificate is None:
-        words = [flag for flag in guarded.flags() if "tlscert" not in flag and "tlskey" not in flag]
-        done = subprocess.run(
-            [program, *words, "ps"],
-            capture_output=True,
-            check=False,
-            env={"HOME": str(guarded.folder), "PATH": os.environ["PATH"]},
-        )
-    else:
-        done = guarded.run(program, "ps", certificate=certificate, check=False)
+    flags = [flag for flag in guarded.flags(certificate) if "/None." not in flag]
+    done = guarded.run(program, "ps", flags=flags, check=False)
     assert done.returncode != 0
     assert b"certificate" in done.stderr or b"alert" in done.stderr.lower()
 
 
 def test_plain_client_is_told_about_tls(guarded):
-    done = subprocess.run(
-        [docker_cli(), "-H", f"tcp://127.0.0.1:{guarded.port}", "ps"],
-        capture_output=True,
-        check=False,
-        env={"HOME": str(guarded.folder), "PATH": os.environ["PATH"]},
-    )
+    done = guarded.run(docker_cli(), "ps", flags=guarded.flags()[-2:], check=False)
     assert done.returncode == 1
     assert b"Client sent an HTTP request to an HTTPS server" in done.stderr
 
@@ -135,22 +123,11 @@ def test_exec_and_attach(guarded, program):
     guarded.run(program, "run", "-di", "--name", name, BUSYBOX, "sh", "-c", "cat; sleep 60")
     done = guarded.run(program, "exec", "-i", name, "sh", "-c", "cat; exit 3", stdin=b"x", check=0)
     assert (done.returncode, done.stdout) == (3, b"x")
-    attached = subprocess.Popen(
-        [program, *guarded.flags(), "attach", "--sig-proxy=false", name],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        env={"HOME": str(guarded.folder), "PATH": os.environ["PATH"]},
-    )
-    assert attached.stdin is not None
-    assert attached.stdout is not None
-    attached.stdin.write(b"line\n")
-    attached.stdin.flush()
-    assert attached.stdout.readline() == b"line\n"
-    guarded.run(program, "rm", "-f", name)
-    assert attached.stdout.read() == b""
-    attached.wait(60)
-    attached.stdin.close()
-    attached.stdout.close()
+    with guarded.attach(program, "--sig-proxy=false", name) as attached:
+        attached.stdin.write(b"line\n")
+        assert attached.stdout.readline() == b"line\n"
+        guarded.run(program, "rm", "-f", name)
+        assert attached.stdout.read() == b""
 
 
 def test_large_uploads_and_downloads(guarded, program):
@@ -169,21 +146,10 @@ def test_logs_follow_until_the_end(guarded, program):
 def test_client_that_dies_ends_its_session(guarded):
     name = "tls-left"
     guarded.run(docker_cli(), "run", "-di", "--name", name, BUSYBOX, "cat")
-    client = subprocess.Popen(
-        [docker_cli(), *guarded.flags(), "attach", name],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        env={"HOME": str(guarded.folder), "PATH": os.environ["PATH"]},
-    )
-    assert client.stdin is not None
-    assert client.stdout is not None
-    client.stdin.write(b"a\n")
-    client.stdin.flush()
-    assert client.stdout.readline() == b"a\n"
-    client.kill()
-    client.wait(60)
-    client.stdin.close()
-    client.stdout.close()
+    with guarded.attach(docker_cli(), name) as client:
+        client.stdin.write(b"a\n")
+        assert client.stdout.readline() == b"a\n"
+        client.kill()
     state = guarded.run(docker_cli(), "inspect", "--format", "{{.State.Status}}", name).stdout
     assert state == b"running\n"
     guarded.run(docker_cli(), "rm", "-f", name)
@@ -214,10 +180,7 @@ def _reload(guarded, said):
     engine = guarded.engine
     before = engine.log.read_text().count(said)
     engine.process.send_signal(signal.SIGHUP)
-    deadline = time.monotonic() + 60
-    while engine.log.read_text().count(said) == before:
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
+    assert eventually(lambda: engine.log.read_text().count(said) > before, 60)
 
 
 def test_certificates_are_read_again_on_sighup(guarded, program):

@@ -14,34 +14,28 @@ async def _pieces(*pieces: bytes) -> AsyncIterator[bytes]:
         yield piece
 
 
-def test_produced_gives_all_bytes_in_order() -> None:
+async def test_produced_gives_all_bytes_in_order() -> None:
     def write(out: Writable) -> None:
         for number in range(5000):
             out.write(str(number).encode() * 100)
 
-    async def main() -> None:
-        got = b"".join([chunk async for chunk in produced(write)])
-        assert got == b"".join(str(number).encode() * 100 for number in range(5000))
-
-    asyncio.run(main())
+    got = b"".join([chunk async for chunk in produced(write)])
+    assert got == b"".join(str(number).encode() * 100 for number in range(5000))
 
 
-def test_produced_raises_the_writers_failure_after_its_bytes() -> None:
+async def test_produced_raises_the_writers_failure_after_its_bytes() -> None:
     def write(out: Writable) -> None:
         out.write(b"x" * 300_000)
         raise ValueError("broken")
 
-    async def main() -> None:
-        got = bytearray()
-        with pytest.raises(ValueError, match="broken"):
-            async for chunk in produced(write):
-                got += chunk
-        assert len(got) == 300_000
-
-    asyncio.run(main())
+    got = bytearray()
+    with pytest.raises(ValueError, match="broken"):
+        async for chunk in produced(write):
+            got += chunk
+    assert len(got) == 300_000
 
 
-def test_a_reader_that_leaves_ends_the_writer() -> None:
+async def test_a_reader_that_leaves_ends_the_writer() -> None:
     ended = []
 
     def write(out: Writable) -> None:
@@ -52,13 +46,10 @@ def test_a_reader_that_leaves_ends_the_writer() -> None:
             ended.append(True)
             raise
 
-    async def main() -> None:
-        stream = produced(write)
-        await anext(stream)
-        await stream.aclose()
-        assert ended
-
-    asyncio.run(main())
+    stream = produced(write)
+    await anext(stream)
+    await stream.aclose()
+    assert ended
 
 
 def test_the_failure_of_a_writer_whose_reader_has_left_is_not_logged(caplog) -> None:
@@ -78,29 +69,23 @@ def test_the_failure_of_a_writer_whose_reader_has_left_is_not_logged(caplog) -> 
     assert not caplog.text
 
 
-def test_consumed_feeds_the_reader_everything() -> None:
+async def test_consumed_feeds_the_reader_everything() -> None:
     def read(source: Readable) -> int:
         total = 0
         while data := source.read(1000):
             total += len(data)
         return total
 
-    async def main() -> None:
-        pieces = _pieces(*[b"y" * 70_000] * 40)
-        assert await consumed(pieces, read) == 70_000 * 40
-
-    asyncio.run(main())
+    pieces = _pieces(*[b"y" * 70_000] * 40)
+    assert await consumed(pieces, read) == 70_000 * 40
 
 
-def test_consumed_does_not_wait_for_what_the_reader_does_not_want() -> None:
-    async def main() -> None:
-        pieces = _pieces(*[b"y" * 70_000] * 40)
-        assert await consumed(pieces, lambda source: source.read(5)) == b"yyyyy"
-
-    asyncio.run(main())
+async def test_consumed_does_not_wait_for_what_the_reader_does_not_want() -> None:
+    pieces = _pieces(*[b"y" * 70_000] * 40)
+    assert await consumed(pieces, lambda source: source.read(5)) == b"yyyyy"
 
 
-def test_a_broken_source_fails_the_reader_too() -> None:
+async def test_a_broken_source_fails_the_reader_too() -> None:
     seen = []
 
     async def broken() -> AsyncIterator[bytes]:
@@ -115,15 +100,12 @@ def test_a_broken_source_fails_the_reader_too() -> None:
             seen.append(error)
             raise
 
-    async def main() -> None:
-        with pytest.raises(ConnectionResetError):
-            await consumed(broken(), read)
-        assert len(seen) == 1
-
-    asyncio.run(main())
+    with pytest.raises(ConnectionResetError):
+        await consumed(broken(), read)
+    assert len(seen) == 1
 
 
-def test_consumed_keeps_order_past_the_buffer_limit() -> None:
+async def test_consumed_keeps_order_past_the_buffer_limit() -> None:
     data = [bytes([number]) * (1 << 20) for number in range(12)]
 
     def read(source: Readable) -> bytes:
@@ -132,13 +114,10 @@ def test_consumed_keeps_order_past_the_buffer_limit() -> None:
             found += chunk
         return bytes(found)
 
-    async def main() -> None:
-        assert await consumed(_pieces(*data), read) == b"".join(data)
-
-    asyncio.run(main())
+    assert await consumed(_pieces(*data), read) == b"".join(data)
 
 
-def test_the_sources_failure_wins_over_what_the_reader_makes_of_it() -> None:
+async def test_the_sources_failure_wins_over_what_the_reader_makes_of_it() -> None:
     async def broken() -> AsyncIterator[bytes]:
         yield b"z"
         raise ConnectionResetError("client went")
@@ -150,11 +129,8 @@ def test_the_sources_failure_wins_over_what_the_reader_makes_of_it() -> None:
         except OSError as error:
             raise ValueError("truncated archive") from error
 
-    async def main() -> None:
-        with pytest.raises(ConnectionResetError):
-            await consumed(broken(), read)
-
-    asyncio.run(main())
+    with pytest.raises(ConnectionResetError):
+        await consumed(broken(), read)
 
 
 def test_cancelling_consumed_ends_the_reading_thread() -> None:
@@ -183,7 +159,7 @@ def test_cancelling_consumed_ends_the_reading_thread() -> None:
     assert ended
 
 
-def test_no_stream_waits_for_the_end_of_others() -> None:
+async def test_no_stream_waits_for_the_end_of_others() -> None:
     count = 40
     all_have_begun = threading.Barrier(count)
 
@@ -193,9 +169,6 @@ def test_no_stream_waits_for_the_end_of_others() -> None:
     def read(_: Readable) -> None:
         all_have_begun.wait()
 
-    async def main() -> None:
-        writers = [anext(produced(write), b"") for _ in range(count // 2)]
-        readers = [consumed(_pieces(), read) for _ in range(count // 2)]
-        assert await asyncio.gather(*writers, *readers) == [b""] * 20 + [None] * 20
-
-    asyncio.run(main())
+    writers = [anext(produced(write), b"") for _ in range(count // 2)]
+    readers = [consumed(_pieces(), read) for _ in range(count // 2)]
+    assert await asyncio.gather(*writers, *readers) == [b""] * 20 + [None] * 20

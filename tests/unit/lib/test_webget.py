@@ -76,21 +76,17 @@ def test_proxies_of_the_environment_are_used_with_their_own_password_only(surrou
     assert "authorization" not in second.lower()
 
 
-def test_a_proxy_that_is_asked_by_tls_shows_its_certificate(surroundings, tmp_path):
+async def test_a_proxy_that_is_asked_by_tls_shows_its_certificate(surroundings, tmp_path):
     authority = trustme.CA()
     authority.cert_pem.write_to_path(str(tmp_path / "ca.pem"))
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     authority.issue_cert("127.0.0.1").configure_cert(context)
-
-    async def main():
-        async with Server().running(context) as proxy:
-            surroundings.setenv("HTTP_PROXY", f"https://{proxy.host}")
-            with pytest.raises(aiohttp.ClientConnectorCertificateError):
-                await fetch("http://files.example/x")
-            surroundings.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
-            assert await fetch("http://files.example/x") == (200, b"hi")
-
-    asyncio.run(main())
+    async with Server().running(context) as proxy:
+        surroundings.setenv("HTTP_PROXY", f"https://{proxy.host}")
+        with pytest.raises(aiohttp.ClientConnectorCertificateError):
+            await fetch("http://files.example/x")
+        surroundings.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+        assert await fetch("http://files.example/x") == (200, b"hi")
 
 
 def test_a_password_in_the_url_goes_to_its_own_host_only():
@@ -120,11 +116,8 @@ def test_an_authorization_stays_with_its_server():
     assert "authorization" not in second.lower()
 
 
-def test_redirects_have_an_end():
-    async def main():
-        async with Server().running() as server:
-            server.answer = "302 Found\r\nLocation: /again\r\n\r\n"
-            with pytest.raises(TooManyRedirects):
-                await fetch(f"http://{server.host}/x")
-
-    asyncio.run(main())
+async def test_redirects_have_an_end():
+    async with Server().running() as server:
+        server.answer = "302 Found\r\nLocation: /again\r\n\r\n"
+        with pytest.raises(TooManyRedirects):
+            await fetch(f"http://{server.host}/x")

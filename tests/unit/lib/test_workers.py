@@ -7,14 +7,11 @@ import pytest
 from sampan.lib.workers import Workers
 
 
-def test_result_and_failure_come_back():
-    async def main():
-        workers = Workers()
-        assert await workers.run(sum, [1, 2]) == 3
-        with pytest.raises(ZeroDivisionError):
-            await workers.run(lambda: 1 / 0)
-
-    asyncio.run(main())
+async def test_result_and_failure_come_back():
+    workers = Workers()
+    assert await workers.run(sum, [1, 2]) == 3
+    with pytest.raises(ZeroDivisionError):
+        await workers.run(lambda: 1 / 0)
 
 
 @pytest.mark.parametrize("way", ["task", "timeout"])
@@ -68,23 +65,19 @@ def test_a_failure_that_no_future_takes_keeps_nobody_else_waiting():
     loop.close()
 
 
-def test_calls_that_hang_keep_nobody_else_waiting(monkeypatch):
+async def test_calls_that_hang_keep_nobody_else_waiting(monkeypatch):
     monkeypatch.setattr("sampan.lib.workers.STUCK_S", 0.05)
     release = threading.Event()
-
-    async def main():
-        workers = Workers(2)
-        hanging = [asyncio.create_task(workers.run(release.wait)) for _ in range(20)]
-        assert await asyncio.gather(*(workers.run(pow, one, 2) for one in range(5))) == [
-            *(0, 1, 4, 9, 16)
-        ]
-        release.set()
-        assert all(await asyncio.gather(*hanging))
-
-    asyncio.run(main())
+    workers = Workers(2)
+    hanging = [asyncio.create_task(workers.run(release.wait)) for _ in range(20)]
+    assert await asyncio.gather(*(workers.run(pow, one, 2) for one in range(5))) == [
+        *(0, 1, 4, 9, 16)
+    ]
+    release.set()
+    assert all(await asyncio.gather(*hanging))
 
 
-def test_a_set_of_one_thread_stays_one(monkeypatch):
+async def test_a_set_of_one_thread_stays_one(monkeypatch):
     monkeypatch.setattr("sampan.lib.workers.STUCK_S", 0.01)
     at_it = []
 
@@ -93,8 +86,5 @@ def test_a_set_of_one_thread_stays_one(monkeypatch):
         time.sleep(0.05)
         return len([at_it.pop(), *at_it])
 
-    async def main():
-        workers = Workers(1)
-        assert await asyncio.gather(*(workers.run(work) for _ in range(5))) == [1] * 5
-
-    asyncio.run(main())
+    workers = Workers(1)
+    assert await asyncio.gather(*(workers.run(work) for _ in range(5))) == [1] * 5

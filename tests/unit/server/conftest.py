@@ -1,19 +1,13 @@
 """A real server on a unix socket, and a client that speaks raw bytes."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Any
 
 import pytest
 
 from sampan.daemon.listeners import open_listeners
 from sampan.server.app import ApiServer
-from sampan.server.routes import Route
-
-Connect = Callable[[], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
 
 
 @dataclass
@@ -23,24 +17,26 @@ class Answer:
     body: bytes
 
 
-@dataclass
 class Client:
-    connect: Connect
-    server: ApiServer
+    def __init__(self, path, server):
+        self.path, self.server, self.writers = path, server, []
+
+    async def connect(self):
+        """Open a connection, which is closed when the server is."""
+        reader, writer = await asyncio.open_unix_connection(self.path)
+        self.writers.append(writer)
+        return reader, writer
 
     async def ask(self, head: str, body: bytes = b"", **headers: str) -> Answer:
-        """One request on a connection of its own, e.g. `GET /_ping`."""
+        """One request on a connection of its own, e.g. `GET /_ping`; a body is JSON."""
         method, _, path = head.partition(" ")
         lines = [f"{method} {path} HTTP/1.1", "Host: engine", "Connection: close"]
-        lines += [f"{name.replace('_', '-')}: {value}" for name, value in headers.items()]
         if body:
-            lines.append(f"Content-Length: {len(body)}")
+            headers = {"Content_Type": "application/json", "Content_Length": len(body), **headers}
+        lines += [f"{name.replace('_', '-')}: {value}" for name, value in headers.items()]
         reader, writer = await self.connect()
         writer.write("\r\n".join([*lines, "", ""]).encode() + body)
-        raw = await reader.read()
-        writer.close()
-        await writer.wait_closed()
-        return parse(raw)
+        return parse(await reader.read())
 
 
 def parse(raw: bytes) -> Answer:
@@ -51,32 +47,20 @@ def parse(raw: bytes) -> Answer:
 
 
 @pytest.fixture
-def served(tmp_path: Path) -> Callable[..., Any]:
-    """`served(routes, scenario)` runs `await scenario(client)` against a server of `routes`."""
+def served(tmp_path):
+    """`async with served(routes) as client` runs a server of `routes`."""
 
     @asynccontextmanager
-    async def running(routes: list[Route], **options: bool) -> AsyncIterator[Client]:
-        path = tmp_path / "api.sock"
-        listeners = open_listeners((f"unix://{path}",), "")
-        server = ApiServer(routes, **options)
+    async def run(routes, **options):
+        client = Client(tmp_path / "api.sock", ApiServer(routes, **options))
+        listeners = open_listeners((f"unix://{client.path}",), "0")
         try:
-            await server.listen(listeners.sockets[0])
-
-            async def connect() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-                return await asyncio.open_unix_connection(path)
-
-            yield Client(connect, server)
+            await client.server.listen(listeners.sockets[0])
+            yield client
         finally:
-            await server.close()
+            for writer in client.writers:
+                writer.transport.abort()
+            await client.server.close()
             listeners.close()
-
-    def run(
-        routes: list[Route], scenario: Callable[[Client], Awaitable[None]], **options: bool
-    ) -> None:
-        async def main() -> None:
-            async with running(routes, **options) as client:
-                await scenario(client)
-
-        asyncio.run(main())
 
     return run

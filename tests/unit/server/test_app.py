@@ -56,10 +56,9 @@ def message(answer):
     return json.loads(answer.body)["message"]
 
 
-def test_a_client_that_has_said_all_it_will_gets_its_answer(served):
+async def test_a_client_that_has_said_all_it_will_gets_its_answer(served):
     """As `printf .. | nc -N` does: its side is shut down before the answer is there."""
-
-    async def scenario(client):
+    async with served(ROUTES) as client:
         typed = b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n"
         for request, status in (
             (b"GET /slow HTTP/1.1\r\nHost: x\r\n\r\n", b"200"),
@@ -75,11 +74,9 @@ def test_a_client_that_has_said_all_it_will_gets_its_answer(served):
             assert answer[9:12] == status
             writer.close()
 
-    served(ROUTES, scenario)
 
-
-def test_every_response_carries_the_engine_headers(served):
-    async def scenario(client):
+async def test_every_response_carries_the_engine_headers(served):
+    async with served(ROUTES) as client:
         for path in ("/hello", "/nosuch", "/v1.99/hello", "/broken"):
             answer = await client.ask(f"GET {path}")
             assert answer.headers["Api-Version"] == "1.56"
@@ -88,19 +85,15 @@ def test_every_response_carries_the_engine_headers(served):
             assert answer.headers["Server"].startswith("Docker/")
             assert answer.headers["Server"].endswith(" (linux)")
 
-    served(ROUTES, scenario)
 
-
-def test_path_prefix_chooses_the_version(served):
-    async def scenario(client):
+async def test_path_prefix_chooses_the_version(served):
+    async with served(ROUTES) as client:
         assert json.loads((await client.ask("GET /v1.30/hello")).body) == {"version": "1.30"}
         assert json.loads((await client.ask("GET /hello")).body) == {"version": "1.56"}
 
-    served(ROUTES, scenario)
 
-
-def test_versions_outside_the_range_are_refused_with_dockers_texts(served):
-    async def scenario(client):
+async def test_versions_outside_the_range_are_refused_with_dockers_texts(served):
+    async with served(ROUTES) as client:
         old = await client.ask("GET /v1.12/hello")
         assert old.status == 400
         assert message(old) == (
@@ -113,16 +106,12 @@ def test_versions_outside_the_range_are_refused_with_dockers_texts(served):
             "client version 1.99 is too new. Maximum supported API version is 1.56"
         )
 
-    served(ROUTES, scenario)
 
-
-def test_image_names_with_slashes_and_colons_reach_the_handler(served):
-    async def scenario(client):
+async def test_image_names_with_slashes_and_colons_reach_the_handler(served):
+    async with served(ROUTES) as client:
         answer = await client.ask("GET /v1.41/images/reg.example:5000/ns/im:1/json")
         assert json.loads(answer.body)["name"] == "reg.example:5000/ns/im:1"
         assert "name" not in json.loads((await client.ask("GET /images/json")).body)
-
-    served(ROUTES, scenario)
 
 
 def test_a_greedy_route_takes_what_no_narrower_one_wants():
@@ -137,37 +126,31 @@ def test_a_greedy_route_takes_what_no_narrower_one_wants():
     assert table.find("DELETE", "/containers/a/b", version) == (greedy, {"id": "a/b"})
 
 
-def test_route_newer_than_the_version_asked_is_not_found(served):
-    async def scenario(client):
+async def test_route_newer_than_the_version_asked_is_not_found(served):
+    async with served(ROUTES) as client:
         assert (await client.ask("GET /v1.41/new")).status == 200
         assert (await client.ask("GET /v1.40/new")).status == 404
 
-    served(ROUTES, scenario)
 
-
-def test_unknown_route_says_page_not_found(served):
-    async def scenario(client):
+async def test_unknown_route_says_page_not_found(served):
+    async with served(ROUTES) as client:
         for head in ("GET /nosuch", "POST /hello", "GET /"):
             answer = await client.ask(head)
             assert answer.status == 404
             assert message(answer) == "page not found"
 
-    served(ROUTES, scenario)
 
-
-def test_kinds_of_errors_become_statuses(served):
-    async def scenario(client):
+async def test_kinds_of_errors_become_statuses(served):
+    async with served(ROUTES) as client:
         conflict = await client.ask("POST /taken")
         assert (conflict.status, message(conflict)) == (409, "name is taken")
         unchanged = await client.ask("POST /nothing")
         assert (unchanged.status, unchanged.body) == (304, b"")
         assert (await client.ask("GET /broken")).status == 500
 
-    served(ROUTES, scenario)
 
-
-def test_body_needs_json_content_type(served):
-    async def scenario(client):
+async def test_body_needs_json_content_type(served):
+    async with served(ROUTES) as client:
         good = await client.ask("POST /echo", b'{"a":1}', Content_Type="application/json")
         assert good.body == b'{"a":1}\n'
         bad = await client.ask("POST /echo", b"a=1", Content_Type="text/plain")
@@ -180,27 +163,21 @@ def test_body_needs_json_content_type(served):
         broken = await client.ask("POST /echo", b"{", Content_Type="application/json")
         assert broken.status == 400
 
-    served(ROUTES, scenario)
 
-
-def test_options_is_answered_everywhere(served):
-    async def scenario(client):
+async def test_options_is_answered_everywhere(served):
+    async with served(ROUTES) as client:
         assert (await client.ask("OPTIONS /anything")).status == 200
 
-    served(ROUTES, scenario)
 
-
-def test_double_slashes_are_redirected(served):
-    async def scenario(client):
+async def test_double_slashes_are_redirected(served):
+    async with served(ROUTES) as client:
         answer = await client.ask("GET /containers//json?a=1")
         assert answer.status == 301
         assert answer.headers["Location"] == "/containers/json?a=1"
 
-    served(ROUTES, scenario)
 
-
-def test_client_that_waits_for_100_continue_gets_it(served):
-    async def scenario(client):
+async def test_client_that_waits_for_100_continue_gets_it(served):
+    async with served(ROUTES) as client:
         reader, writer = await client.connect()
         writer.write(
             b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n"
@@ -209,21 +186,15 @@ def test_client_that_waits_for_100_continue_gets_it(served):
         assert await reader.readuntil(b"\r\n\r\n") == b"HTTP/1.1 100 Continue\r\n\r\n"
         writer.write(b'{"a":2}')
         assert (await reader.read()).endswith(b'{"a":2}\n')
-        writer.close()
-        await writer.wait_closed()
-
-    served(ROUTES, scenario)
 
 
-def test_endpoint_that_is_not_built_says_its_name(served):
-    async def scenario(client):
+async def test_endpoint_that_is_not_built_says_its_name(served):
+    async with served([*ROUTES, *make_refusals()]) as client:
         answer = await client.ask("POST /v1.50/plugins/pull?remote=x")
         assert answer.status == 501
         assert message(answer) == (
             "POST /plugins/pull is not supported by this engine (it has no managed plugins)"
         )
-
-    served([*ROUTES, *make_refusals()], scenario)
 
 
 class Outside:
@@ -237,8 +208,16 @@ class Outside:
         raise NotInSwarm
 
 
-def test_engine_outside_a_swarm_answers_as_dockerd(served):
-    async def scenario(client):
+async def test_engine_outside_a_swarm_answers_as_dockerd(served):
+    outside = Outside()
+    routers = (
+        SwarmRouter(swarm=outside),
+        ServicesRouter(swarm=outside),
+        SwarmFilesRouter(swarm=outside),
+    )
+    async with served(
+        [*make_refusals(), *(one for router in routers for one in router.routes())]
+    ) as client:
         for head in ("GET /nodes", "GET /services", "DELETE /services/x", "GET /secrets"):
             answer = await client.ask(head)
             assert answer.status == 503
@@ -252,17 +231,9 @@ def test_engine_outside_a_swarm_answers_as_dockerd(served):
         plugin = await client.ask("GET /plugins/ns/x:1/json")
         assert (plugin.status, message(plugin)) == (404, 'plugin "ns/x:1" not found')
 
-    outside = Outside()
-    routers = (
-        SwarmRouter(swarm=outside),
-        ServicesRouter(swarm=outside),
-        SwarmFilesRouter(swarm=outside),
-    )
-    served([*make_refusals(), *(one for router in routers for one in router.routes())], scenario)
 
-
-def test_requests_for_routes_that_follow_wait_for_them(served):
-    async def scenario(client):
+async def test_requests_for_routes_that_follow_wait_for_them(served):
+    async with served(ROUTES, more_follow=True) as client:
         assert (await client.ask("GET /hello")).status == 200
         early = asyncio.create_task(client.ask("GET /late/a"))
         unknown = asyncio.create_task(client.ask("GET /never"))
@@ -274,15 +245,11 @@ def test_requests_for_routes_that_follow_wait_for_them(served):
         assert message(await unknown) == "page not found"
         assert (await client.ask("GET /hello")).status == 200
 
-    served(ROUTES, scenario, more_follow=True)
 
-
-def test_who_waits_for_a_route_is_told_of_the_end(served):
-    async def scenario(client):
+async def test_who_waits_for_a_route_is_told_of_the_end(served):
+    async with served(ROUTES, more_follow=True) as client:
         early = asyncio.create_task(client.ask("GET /late/a"))
         await asyncio.sleep(0.05)
         await client.server.close()
         answer = await early
         assert (answer.status, message(answer)) == (503, "the engine is stopping")
-
-    served(ROUTES, scenario, more_follow=True)

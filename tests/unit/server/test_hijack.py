@@ -3,6 +3,8 @@
 import asyncio
 import socket
 
+import pytest
+
 from sampan.server.connection import Handed
 from sampan.server.hijack import BUFFER_BYTES, bridge, upgrade
 from sampan.server.routes import Route
@@ -35,27 +37,30 @@ class Echo:
 
 
 def attach_to(session, *, done=None, tty=False):
-    async def attach(call):
+    async def handler(call):
         stream = await upgrade(call, tty=tty)
         await bridge(stream, session)
         if done is not None:
             done.set()
         return Handed()
 
-    return [Route("POST", "/attach", attach)]
+    return [Route("POST", "/attach", handler)]
 
 
 async def head_of(reader):
     return (await reader.readuntil(b"\r\n\r\n")).decode()
 
 
-async def closing(writer):
-    writer.close()
-    await writer.wait_closed()
+async def attach(client, early=b""):
+    """Upgrade a new connection, sending `early` before the answer."""
+    reader, writer = await client.connect()
+    writer.write(UPGRADE + early)
+    await head_of(reader)
+    return reader, writer
 
 
-def test_upgrade_is_answered_with_101_and_bytes_flow_both_ways(served):
-    async def scenario(client):
+async def test_upgrade_is_answered_with_101_and_bytes_flow_both_ways(served):
+    async with served(attach_to(Echo())) as client:
         reader, writer = await client.connect()
         writer.write(UPGRADE)
         head = await head_of(reader)
@@ -66,26 +71,18 @@ def test_upgrade_is_answered_with_101_and_bytes_flow_both_ways(served):
         assert await reader.readexactly(5) == b"hello"
         writer.write_eof()
         assert await reader.read() == b"bye"
-        await closing(writer)
-
-    served(attach_to(Echo()), scenario)
 
 
-def test_content_type_is_raw_with_a_terminal_and_before_1_42(served):
-    async def scenario(client):
-        for path in (b"/v1.41/attach",):
-            reader, writer = await client.connect()
-            writer.write(UPGRADE.replace(b"/attach", path))
-            assert "application/vnd.docker.raw-stream" in await head_of(reader)
-            writer.write_eof()
-            await reader.read()
-            await closing(writer)
-
-    served(attach_to(Echo()), scenario)
+@pytest.mark.parametrize(("path", "tty"), [(b"/v1.41/attach", False), (b"/attach", True)])
+async def test_content_type_is_raw_with_a_terminal_and_before_1_42(served, path, tty):
+    async with served(attach_to(Echo(), tty=tty)) as client:
+        reader, writer = await client.connect()
+        writer.write(UPGRADE.replace(b"/attach", path))
+        assert "application/vnd.docker.raw-stream" in await head_of(reader)
 
 
-def test_client_without_upgrade_header_gets_200_and_the_stream(served):
-    async def scenario(client):
+async def test_client_without_upgrade_header_gets_200_and_the_stream(served):
+    async with served(attach_to(Echo())) as client:
         reader, writer = await client.connect()
         writer.write(b"POST /attach HTTP/1.1\r\nHost: x\r\n\r\n")
         head = await head_of(reader)
@@ -93,15 +90,11 @@ def test_client_without_upgrade_header_gets_200_and_the_stream(served):
         assert "Upgrade" not in head
         writer.write_eof()
         assert await reader.read() == b"bye"
-        await closing(writer)
-
-    served(attach_to(Echo()), scenario)
 
 
-def test_bytes_sent_before_the_answer_are_kept(served):
+async def test_bytes_sent_before_the_answer_are_kept(served):
     session = Echo()
-
-    async def scenario(client):
+    async with served(attach_to(session)) as client:
         reader, writer = await client.connect()
         writer.write(UPGRADE + b"early ")
         writer.write(b"bird")
@@ -109,46 +102,32 @@ def test_bytes_sent_before_the_answer_are_kept(served):
         assert await reader.readexactly(10) == b"early bird"
         writer.write_eof()
         assert await reader.read() == b"bye"
-        await closing(writer)
-
-    served(attach_to(session), scenario)
     assert session.received == b"early bird"
 
 
-def test_half_close_before_the_answer_still_gets_the_output(served):
-    async def scenario(client):
+async def test_half_close_before_the_answer_still_gets_the_output(served):
+    async with served(attach_to(Echo())) as client:
         reader, writer = await client.connect()
         writer.write(UPGRADE + b"all of it")
         writer.write_eof()
         head = await head_of(reader)
         assert head.startswith("HTTP/1.1 101")
         assert await reader.read() == b"all of itbye"
-        await closing(writer)
-
-    served(attach_to(Echo()), scenario)
 
 
-def test_end_of_output_closes_the_connection_though_stdin_is_open(served):
-    async def scenario(client):
+async def test_end_of_output_closes_the_connection_though_stdin_is_open(served):
+    session = Echo()
+    async with served(attach_to(session)) as client:
         session.output.put_nowait(b"done")
         session.output.put_nowait(b"")
-        reader, writer = await client.connect()
-        writer.write(UPGRADE)
-        await head_of(reader)
+        reader, _writer = await attach(client)
         assert await reader.read() == b"done"
-        await closing(writer)
-
-    session = Echo()
-    served(attach_to(session), scenario)
 
 
-def test_large_transfers_arrive_whole_in_both_directions(served):
+async def test_large_transfers_arrive_whole_in_both_directions(served):
     payload = bytes(range(256)) * 16384  # 4 MiB
-
-    async def scenario(client):
-        reader, writer = await client.connect()
-        writer.write(UPGRADE)
-        await head_of(reader)
+    async with served(attach_to(Echo())) as client:
+        reader, writer = await attach(client)
 
         async def send():
             writer.write(payload)
@@ -158,9 +137,6 @@ def test_large_transfers_arrive_whole_in_both_directions(served):
         sending = asyncio.create_task(send())
         assert await reader.read() == payload + b"bye"
         await sending
-        await closing(writer)
-
-    served(attach_to(Echo()), scenario)
 
 
 class Deaf(Echo):
@@ -170,21 +146,15 @@ class Deaf(Echo):
         await asyncio.Event().wait()
 
 
-def test_client_is_paused_while_the_process_does_not_read(served):
+async def test_client_is_paused_while_the_process_does_not_read(served):
     session = Deaf()
-
-    async def scenario(client):
-        reader, writer = await client.connect()
-        writer.write(UPGRADE)
-        await head_of(reader)
+    async with served(attach_to(session)) as client:
+        reader, writer = await attach(client)
         raw = writer.get_extra_info("socket")
         sent = await asyncio.to_thread(_fill, socket.fromfd(raw.fileno(), raw.family, raw.type))
         assert sent < 8 * BUFFER_BYTES
         session.output.put_nowait(b"")
         await reader.read()
-        await closing(writer)
-
-    served(attach_to(session), scenario)
 
 
 def _fill(copy):
@@ -202,70 +172,45 @@ def _fill(copy):
     return sent
 
 
-def test_client_that_vanishes_after_half_close_ends_the_session(served):
-    class Quiet(Echo):
-        async def close_stdin(self):
-            pass
+class Quiet(Echo):
+    """A process that goes on when its stdin ends."""
 
+    async def close_stdin(self):
+        pass
+
+
+async def test_client_that_vanishes_after_half_close_ends_the_session(served):
     session, ended = Quiet(), asyncio.Event()
-
-    async def scenario(client):
-        reader, writer = await client.connect()
-        writer.write(UPGRADE)
-        await head_of(reader)
+    async with served(attach_to(session, done=ended)) as client:
+        _reader, writer = await attach(client)
         writer.write_eof()
         await asyncio.sleep(0.05)
         assert not ended.is_set()
         writer.transport.abort()
         async with asyncio.timeout(60):
             await ended.wait()
-
-    served(attach_to(session, done=ended), scenario)
     assert session.cancelled
 
 
-def test_client_that_vanishes_while_output_is_written_ends_the_session(served):
-    session, ended = Echo(), asyncio.Event()
-
-    async def scenario(client):
-        await _vanish_while_output_is_written(client, session, ended)
-
-    session.close_stdin = _nothing
-    served(attach_to(session, done=ended), scenario)
-
-
-async def _nothing():
-    return None
+async def test_client_that_vanishes_while_output_is_written_ends_the_session(served):
+    session, ended = Quiet(), asyncio.Event()
+    async with served(attach_to(session, done=ended)) as client:
+        _, writer = await attach(client)
+        writer.transport.abort()
+        while not ended.is_set():
+            session.output.put_nowait(b"x" * 1000)
+            await asyncio.sleep(0.01)
 
 
-async def _vanish_while_output_is_written(client, session, ended):
-    reader, writer = await client.connect()
-    writer.write(UPGRADE)
-    await head_of(reader)
-    writer.transport.abort()
-    for _ in range(50):
-        session.output.put_nowait(b"x" * 1000)
-        await asyncio.sleep(0.01)
-        if ended.is_set():
-            break
-    assert ended.is_set()
-
-
-def test_stdin_after_the_end_of_the_process_is_dropped_without_hanging(served):
+async def test_stdin_after_the_end_of_the_process_is_dropped_without_hanging(served):
     class Gone(Echo):
         async def write(self, data):
             raise BrokenPipeError
 
     session = Gone()
-
-    async def scenario(client):
-        reader, writer = await client.connect()
-        writer.write(UPGRADE + b"x" * (4 * BUFFER_BYTES))
-        await head_of(reader)
+    async with served(attach_to(session)) as client:
+        reader, writer = await attach(client, b"x" * (4 * BUFFER_BYTES))
         await writer.drain()
         session.output.put_nowait(b"last words")
         session.output.put_nowait(b"")
         assert await reader.read() == b"last words"
-        await closing(writer)
-
-    served(attach_to(session), scenario)

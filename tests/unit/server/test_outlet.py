@@ -50,70 +50,55 @@ async def body_of(reader):
 
 @pytest.mark.parametrize("count", [0, 1, 2, 60])
 @pytest.mark.parametrize("size", [10, 1000, len(PIECE)])
-def test_a_long_answer_is_whole_and_the_connection_serves_on(served, count, size):
+async def test_a_long_answer_is_whole_and_the_connection_serves_on(served, count, size):
     def write(out):
         for _ in range(count):
             out.write(b"head")
             out.write(memoryview(PIECE)[:size])
 
-    async def scenario(client):
+    async with served(saving(write)) as client:
         reader, writer = await client.connect()
         for _ in range(2):
             writer.write(GET)
             assert await body_of(reader) == (b"head" + PIECE[:size]) * count
-        writer.close()
-
-    served(saving(write), scenario)
 
 
-def test_a_client_that_leaves_ends_the_writer(served):
+async def test_a_client_that_leaves_ends_the_writer(served):
     write, ended = write_for_ever()
-
-    async def scenario(client):
+    async with served(saving(write)) as client:
         reader, writer = await client.connect()
         writer.write(GET)
         await reader.readexactly(1_000_000)
         writer.close()
         assert await asyncio.to_thread(ended.wait, 5)
 
-    served(saving(write), scenario)
 
-
-def test_a_server_that_stops_does_not_wait_for_a_slow_client(served):
+async def test_a_server_that_stops_does_not_wait_for_a_slow_client(served):
     write, ended = write_for_ever()
-
-    async def scenario(client):
+    async with served(saving(write)) as client:
         reader, writer = await client.connect()
         writer.write(GET)
         await reader.readexactly(1000)  # and no more
         async with asyncio.timeout(5):
             await client.server.close()
         assert ended.is_set()
-        writer.close()
-
-    served(saving(write), scenario)
 
 
-def test_a_failure_on_the_way_cuts_the_answer(served):
+async def test_a_failure_on_the_way_cuts_the_answer(served):
     def write(out):
         for _ in range(10):
             out.write(PIECE)
         raise ValueError("broken")
 
-    async def scenario(client):
+    async with served(saving(write)) as client:
         reader, writer = await client.connect()
         writer.write(GET)
         assert not (await reader.read()).endswith(b"0\r\n\r\n")
-        writer.close()
-
-    served(saving(write), scenario)
 
 
-def test_a_failure_before_the_first_byte_is_a_status(served):
+async def test_a_failure_before_the_first_byte_is_a_status(served):
     def write(out):
         raise FileNotFoundError("gone")
 
-    async def scenario(client):
+    async with served(saving(write)) as client:
         assert (await client.ask("GET /save")).status == 500
-
-    served(saving(write), scenario)

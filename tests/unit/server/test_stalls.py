@@ -68,18 +68,14 @@ class Calls:
 @pytest.mark.parametrize(
     "request_", [UPLOAD, get(b"/download"), get(b"/download?outlet=1"), get(b"/attach")]
 )
-def test_a_stalled_client_is_disconnected_with_a_line_in_the_log(served, caplog, request_):
+async def test_a_stalled_client_is_disconnected_with_a_line_in_the_log(served, caplog, request_):
     calls = Calls()
-
-    async def scenario(client):
+    async with served(calls.routes()) as client:
         _, writer = await client.connect()
         writer.write(request_)
         while "stalled client disconnected" not in caplog.text:
             await calls.pass_a_minute()
         await calls.ended.wait()
-        writer.close()
-
-    served(calls.routes(), scenario)
     assert request_.split(b"?")[0].split()[1].decode() in caplog.text
 
 
@@ -87,10 +83,9 @@ def test_a_stalled_client_is_disconnected_with_a_line_in_the_log(served, caplog,
     "request_",
     [UPLOAD, get(b"/download"), get(b"/download?outlet=1"), get(b"/attach"), get(b"/wait")],
 )
-def test_a_client_that_is_slow_or_waits_itself_stays(served, request_):
+async def test_a_client_that_is_slow_or_waits_itself_stays(served, request_):
     calls = Calls()
-
-    async def scenario(client):
+    async with served(calls.routes()) as client:
         reader, writer = await client.connect()
         writer.write(request_)
         for _ in range(12):
@@ -100,6 +95,3 @@ def test_a_client_that_is_slow_or_waits_itself_stays(served, request_):
                 await reader.readexactly(600_000)  # 10 kB a second
             await calls.pass_a_minute()
         assert not calls.ended.is_set()
-        writer.close()
-
-    served(calls.routes(), scenario)

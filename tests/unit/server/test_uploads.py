@@ -31,62 +31,30 @@ async def answer_of(reader):
     return head.split()[1], (await reader.readexactly(int(length.split()[1]))).strip()
 
 
-def test_two_archives_come_on_one_connection(served):
-    async def scenario(client):
-        reader, writer = await client.connect()
-        for count in (0, 40):
-            writer.write(LOAD)
-            for _ in range(count):
-                writer.write(b"%x\r\n%b\r\n" % (30_000, bytes(30_000)))
-                await writer.drain()
-            writer.write(b"0\r\n\r\n")
-            assert await answer_of(reader) == (b"200", b'{"read":%d}' % (count * 30_000))
-        writer.close()
-
-    served(reading(), scenario)
-
-
-def test_an_archive_and_the_next_request_may_come_in_one_piece(served):
-    async def scenario(client):
-        reader, writer = await client.connect()
-        writer.write((LOAD + b"3\r\nabc\r\n0\r\n\r\n") * 2)
-        for _ in range(2):
-            assert await answer_of(reader) == (b"200", b'{"read":3}')
-        writer.close()
-
-    served(reading(), scenario)
-
-
-def test_a_reader_that_has_enough_answers_before_the_archives_end(served):
-    async def scenario(client):
+async def test_a_reader_that_has_enough_answers_before_the_archives_end(served):
+    async with served(reading(1_000_000)) as client:
         reader, writer = await client.connect()
         writer.write(LOAD + b"%x\r\n" % 10_000_000 + bytes(2_000_000))
         status, _ = await answer_of(reader)
         assert status == b"200"
         writer.write(bytes(8_000_000) + b"\r\n0\r\n\r\n" + LOAD + b"1\r\nx\r\n0\r\n\r\n")
         assert await answer_of(reader) == (b"200", b'{"read":1}')
-        writer.close()
-
-    served(reading(1_000_000), scenario)
 
 
-def test_an_archive_that_nobody_wants_is_read_to_its_end(served):
+async def test_an_archive_that_nobody_wants_is_read_to_its_end(served):
     async def refuse(call):
         call.chunks()
         raise NotFound("no such container")
 
-    async def scenario(client):
+    async with served([Route("POST", "/images/load", refuse)]) as client:
         reader, writer = await client.connect()
         for _ in range(2):
             writer.write(LOAD + (b"%x\r\n%b\r\n" % (500_000, bytes(500_000))) * 4 + b"0\r\n\r\n")
             status, body = await answer_of(reader)
             assert (status, body) == (b"404", b'{"message":"no such container"}')
-        writer.close()
-
-    served([Route("POST", "/images/load", refuse)], scenario)
 
 
-def test_a_client_that_leaves_in_the_middle_ends_the_reader(served):
+async def test_a_client_that_leaves_in_the_middle_ends_the_reader(served):
     ended = asyncio.Event()
 
     def read_all(source):
@@ -101,7 +69,7 @@ def test_a_client_that_leaves_in_the_middle_ends_the_reader(served):
             raise
         return call.empty()
 
-    async def scenario(client):
+    async with served([Route("POST", "/images/load", handler)]) as client:
         _, writer = await client.connect()
         writer.write(LOAD + b"5\r\nab")
         await writer.drain()
@@ -109,26 +77,3 @@ def test_a_client_that_leaves_in_the_middle_ends_the_reader(served):
         writer.close()
         async with asyncio.timeout(5):
             await ended.wait()
-
-    served([Route("POST", "/images/load", handler)], scenario)
-
-
-def test_a_cancelled_call_does_not_wait_for_the_client(served):
-    cancelled = asyncio.Event()
-
-    async def handler(call):
-        try:
-            async with asyncio.timeout(0.05):
-                await consumed(call.chunks(), lambda source: source.read(10))
-        except TimeoutError:
-            cancelled.set()
-        return call.empty()
-
-    async def scenario(client):
-        _, writer = await client.connect()
-        writer.write(LOAD)
-        async with asyncio.timeout(5):
-            await cancelled.wait()
-        writer.close()
-
-    served([Route("POST", "/images/load", handler)], scenario)

@@ -41,110 +41,82 @@ class Cat:
         self.left.set()
 
 
-@asynccontextmanager
-async def websocket(tmp_path, url):
-    connector = aiohttp.UnixConnector(str(tmp_path / "api.sock"))
-    async with (
-        asyncio.timeout(60),
-        aiohttp.ClientSession(connector=connector) as session,
-        session.ws_connect(f"http://engine{url}") as socket,
-    ):
-        yield socket
-
-
 @pytest.fixture
-def attached(served, tmp_path):
-    """`attached(cat, url, scenario)` runs `await scenario(socket, cat)` on an open WebSocket."""
+def attached(served):
+    """`async with attached(cat, query) as socket` opens a WebSocket to the process."""
 
-    def run(cat, url, scenario):
-        async def body(_client):
-            async with websocket(tmp_path, url) as socket:
-                await scenario(socket, cat)
-
-        served(ContainerIoRouter(attacher=cat, logs=None).routes(), body)
+    @asynccontextmanager
+    async def run(cat, query="stdout=1", version=""):
+        url = f"http://engine{version}/containers/one/attach/ws?stream=1&{query}"
+        async with (
+            served(ContainerIoRouter(attacher=cat, logs=None).routes()) as client,
+            aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(client.path))) as session,
+            session.ws_connect(url) as socket,
+        ):
+            yield socket
 
     return run
 
 
-def test_messages_are_stdin_and_output_comes_back_in_binary_messages(attached):
-    async def scenario(socket, _cat):
+async def test_messages_are_stdin_and_output_comes_back_in_binary_messages(attached):
+    async with attached(Cat(), "stdin=1&stdout=1") as socket:
         await socket.send_str("text")
         assert await socket.receive_bytes() == b"text"
         await socket.send_bytes(b"\x00\xff")
         assert await socket.receive_bytes() == b"\x00\xff"
 
-    attached(Cat(), "/containers/one/attach/ws?stdin=1&stdout=1&stream=1", scenario)
 
-
-def test_output_is_never_framed(attached):
-    async def scenario(socket, cat):
+async def test_output_is_never_framed(attached):
+    async with attached(cat := Cat(tty=False)) as socket:
         whole = frame(Stream.STDOUT, b"out")
         await cat.output.put(whole[:5])
         await cat.output.put(whole[5:] + frame(Stream.STDERR, b"err"))
         assert await socket.receive_bytes() == b"outerr"
 
-    attached(Cat(tty=False), "/containers/one/attach/ws?stdout=1&stream=1", scenario)
 
-
-def test_before_1_28_messages_are_text_and_characters_stay_whole(attached):
-    async def scenario(socket, cat):
+async def test_before_1_28_messages_are_text_and_characters_stay_whole(attached):
+    async with attached(cat := Cat(), version="/v1.27") as socket:
         euro = "€".encode()
         await cat.output.put(b"a" + euro[:1])
         assert await socket.receive_str() == "a"
         await cat.output.put(euro[1:])
         assert await socket.receive_str() == "€"
 
-    attached(Cat(), "/v1.27/containers/one/attach/ws?stdout=1&stream=1", scenario)
 
-
-def test_the_end_of_output_closes_the_socket(attached):
-    async def scenario(socket, cat):
+async def test_the_end_of_output_closes_the_socket(attached):
+    async with attached(cat := Cat()) as socket:
         await cat.output.put(b"last")
         await cat.output.put(b"")
         assert await socket.receive_bytes() == b"last"
         assert (await socket.receive()).type is aiohttp.WSMsgType.CLOSE
         await cat.left.wait()
 
-    attached(Cat(), "/containers/one/attach/ws?stdout=1&stream=1", scenario)
 
-
-def test_a_client_that_closes_ends_stdin_and_the_session(attached):
-    async def scenario(socket, cat):
+async def test_a_client_that_closes_ends_stdin_and_the_session(attached):
+    async with attached(cat := Cat(), "stdin=1&stdout=1") as socket:
         await socket.close()
         await cat.stdin_ended.wait()
         await cat.left.wait()
 
-    attached(Cat(), "/containers/one/attach/ws?stdin=1&stdout=1&stream=1", scenario)
-
 
 @pytest.mark.parametrize(("version", "asked"), [("v1.41", True), ("v1.42", False)])
-def test_from_1_42_on_only_the_streams_asked_for_are_attached(attached, version, asked):
-    async def scenario(_socket, cat):
+async def test_from_1_42_on_only_the_streams_asked_for_are_attached(attached, version, asked):
+    async with attached(cat := Cat(), version=f"/{version}"):
         assert cat.options.stdout
         assert cat.options.stdin is asked
         assert cat.options.stderr is asked
 
-    attached(Cat(), f"/{version}/containers/one/attach/ws?stdout=1&stream=1", scenario)
 
-
-def test_an_unknown_container_is_404_and_a_plain_request_400(served):
-    async def scenario(client):
+async def test_an_unknown_container_is_404_and_a_plain_request_400(served):
+    async with served(ContainerIoRouter(attacher=Cat(), logs=None).routes()) as client:
         assert (await client.ask("GET /containers/none/attach/ws")).status == 404
         answer = await client.ask("GET /containers/one/attach/ws")
         assert answer.status == 400
         assert b"not websocket protocol" in answer.body
 
-    served(ContainerIoRouter(attacher=Cat(), logs=None).routes(), scenario)
 
-
-def test_a_refused_attach_is_plain_text_as_dockerds(served):
-    class Nobody:
-        async def attach(self, text, options):
-            raise NotFound(f"No such container: {text}")
-
-    async def scenario(client):
+async def test_a_refused_attach_is_plain_text_as_dockerds(served):
+    async with served(ContainerIoRouter(attacher=Cat(), logs=None).routes()) as client:
         answer = await client.ask("POST /containers/x/attach")
         assert (answer.status, answer.body) == (404, b"No such container: x\r\n")
         assert answer.headers["Content-Type"] == "application/vnd.docker.raw-stream"
-
-    served(ContainerIoRouter(attacher=Nobody(), logs=None).routes(), scenario)

@@ -53,24 +53,20 @@ def test_container_events_repeat_the_old_fields():
     assert "status" not in network
 
 
-def test_history_up_to_now_ends_the_answer(served):
+async def test_history_up_to_now_ends_the_answer(served):
     log = EventLog()
     log.publish("volume", "create", "v", {"driver": "local"})
-
-    async def scenario(client):
+    async with served(EventsRouter(events=log).routes()) as client:
         answer = await client.ask("GET /events?since=0&until=1s")
         assert answer.status == 200
         assert answer.headers["Content-Type"] == "application/json"
         nothing = await client.ask("GET /events?until=0s")
         assert b'"create"' in nothing.body
 
-    served(EventsRouter(events=log).routes(), scenario)
 
-
-def test_live_events_follow_until_the_log_closes(served):
+async def test_live_events_follow_until_the_log_closes(served):
     log = EventLog()
-
-    async def scenario(client):
+    async with served(EventsRouter(events=log).routes()) as client:
         reader, writer = await client.connect()
         writer.write(b"GET /events HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
         await reader.readuntil(b"\r\n\r\n")
@@ -78,15 +74,9 @@ def test_live_events_follow_until_the_log_closes(served):
         await reader.readuntil(b'"create"')
         log.close()
         assert (await reader.read()).endswith(b"0\r\n\r\n")
-        writer.close()
-        await writer.wait_closed()
-
-    served(EventsRouter(events=log).routes(), scenario)
 
 
-def test_bad_moments_are_refused(served):
-    async def scenario(client):
+async def test_bad_moments_are_refused(served):
+    async with served(EventsRouter(events=EventLog()).routes()) as client:
         assert (await client.ask("GET /events?since=abc")).status == 400
         assert (await client.ask("GET /events?since=10&until=5")).status == 400
-
-    served(EventsRouter(events=EventLog()).routes(), scenario)

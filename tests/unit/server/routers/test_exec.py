@@ -57,45 +57,36 @@ async def start(client, body, exec_id="e"):
     return head, rest
 
 
-def test_output_follows_the_upgrade(served):
+async def test_output_follows_the_upgrade(served):
     session = Session(b"one", b"two")
-
-    async def scenario(client):
+    async with served(ExecRouter(execs=Execs(session)).routes()) as client:
         head, rest = await start(client, b'{"Detach":false,"Tty":true}')
         assert head.startswith(b"HTTP/1.1 101 UPGRADED")
         assert rest == b"onetwo"
-
-    served(ExecRouter(execs=Execs(session)).routes(), scenario)
     assert session.closed
 
 
-def test_detached_start_is_a_plain_200(served):
-    async def scenario(client):
+async def test_detached_start_is_a_plain_200(served):
+    async with served(ExecRouter(execs=Execs(Session())).routes()) as client:
         head, rest = await start(client, b'{"Detach":true}')
         assert head.startswith(b"HTTP/1.1 200 OK")
         assert rest == b""
 
-    served(ExecRouter(execs=Execs(Session())).routes(), scenario)
 
-
-def test_failure_to_start_arrives_in_the_stream(served):
-    async def scenario(client):
+async def test_failure_to_start_arrives_in_the_stream(served):
+    async with served(ExecRouter(execs=Execs(InvalidArgument("no such x!"))).routes()) as client:
         head, rest = await start(client, b"{}")
         assert head.startswith(b"HTTP/1.1 101")
         assert rest == b"\x01\0\0\0\0\0\0\x0cno such x\r\n"[:8] + b"no such x!\r\n"
         _, raw = await start(client, b'{"Tty":true}')
         assert raw == b"no such x!\r\n"
 
-    served(ExecRouter(execs=Execs(InvalidArgument("no such x!"))).routes(), scenario)
 
-
-def test_unknown_exec_is_a_404_without_upgrade(served):
-    async def scenario(client):
+async def test_unknown_exec_is_a_404_without_upgrade(served):
+    async with served(ExecRouter(execs=Execs(Session())).routes()) as client:
         head, rest = await start(client, b"{}", exec_id="nosuch")
         assert head.startswith(b"HTTP/1.1 404")
         assert b"No such exec instance: nosuch" in rest
-
-    served(ExecRouter(execs=Execs(Session())).routes(), scenario)
 
 
 @pytest.mark.parametrize(
@@ -107,10 +98,8 @@ def test_unknown_exec_is_a_404_without_upgrade(served):
         ("h=24&w=%2B8", 'invalid resize width "+8": invalid syntax'),
     ],
 )
-def test_a_terminal_size_out_of_range_is_refused(served, query, text):
-    async def scenario(client):
+async def test_a_terminal_size_out_of_range_is_refused(served, query, text):
+    async with served(ExecRouter(execs=Execs(Session())).routes()) as client:
         answer = await client.ask(f"POST /exec/e/resize?{query}")
         assert answer.status == 400
         assert text in json.loads(answer.body)["message"]
-
-    served(ExecRouter(execs=Execs(Session())).routes(), scenario)

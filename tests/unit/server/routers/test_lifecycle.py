@@ -92,68 +92,54 @@ def routes(engine):
     return LifecycleRouter(**dict.fromkeys(names, engine)).routes()
 
 
-def test_create_passes_name_and_platform_and_answers_201(served, routes, engine):
-    async def scenario(client):
+async def test_create_passes_name_and_platform_and_answers_201(served, routes, engine):
+    async with served(routes) as client:
         answer = await client.ask(
             "POST /containers/create?name=web&platform=linux/amd64",
             b'{"Image":"busybox","Unknown":1}',
-            Content_Type="application/json",
         )
         assert answer.status == 201
         assert json.loads(answer.body) == {"Id": "c" * 64, "Warnings": ["careful"]}
-
-    served(routes, scenario)
     assert engine.asked == [("create", "busybox", "web", "linux/amd64")]
 
 
-def test_old_clients_create_with_one_network(served, routes, engine):
+async def test_old_clients_create_with_one_network(served, routes, engine):
     body = b'{"Image":"x","NetworkingConfig":{"EndpointsConfig":{"a":{},"b":{}}}}'
-
-    async def scenario(client):
+    async with served(routes) as client:
         for version, status in (("1.43", 400), ("1.44", 201)):
             path = f"POST /v{version}/containers/create"
-            answer = await client.ask(path, body, Content_Type="application/json")
+            answer = await client.ask(path, body)
             assert answer.status == status
 
-    served(routes, scenario)
 
-
-def test_older_updates_say_nothing_by_an_empty_list(served, routes, engine):
-    async def scenario(client):
+async def test_older_updates_say_nothing_by_an_empty_list(served, routes, engine):
+    async with served(routes) as client:
         for version, limits in (("1.54", None), ("1.55", [])):
             path = f"POST /v{version}/containers/web/update"
             body = b'{"BlkioDeviceReadBps":[]}'
-            answer = await client.ask(path, body, Content_Type="application/json")
+            answer = await client.ask(path, body)
             assert (answer.status, engine.limits) == (200, limits)
 
-    served(routes, scenario)
 
-
-def test_create_with_null_is_refused(served, routes):
-    async def scenario(client):
-        answer = await client.ask(
-            "POST /containers/create", b"null", Content_Type="application/json"
-        )
+async def test_create_with_null_is_refused(served, routes):
+    async with served(routes) as client:
+        answer = await client.ask("POST /containers/create", b"null")
         assert answer.status == 400
         assert b"invalid JSON: EOF" in answer.body
 
-    served(routes, scenario)
 
-
-def test_a_start_with_settings_is_refused_since_they_would_be_lost(served, routes, engine):
-    async def scenario(client):
+async def test_a_start_with_settings_is_refused_since_they_would_be_lost(served, routes, engine):
+    async with served(routes) as client:
         path = "POST /containers/web/start"
-        answer = await client.ask(path, b'{"Binds":["/a:/b"]}', Content_Type="application/json")
+        answer = await client.ask(path, b'{"Binds":["/a:/b"]}')
         assert answer.status == 400
         assert b"non-empty request body" in answer.body
-        assert (await client.ask(path, b"{}", Content_Type="application/json")).status == 204
-
-    served(routes, scenario)
+        assert (await client.ask(path, b"{}")).status == 204
     assert engine.asked == [("start", "web")]
 
 
-def test_verbs_pass_their_parameters(served, routes, engine):
-    async def scenario(client):
+async def test_verbs_pass_their_parameters(served, routes, engine):
+    async with served(routes) as client:
         assert (await client.ask("POST /containers/x/start")).status == 204
         assert (await client.ask("POST /containers/x/stop?t=3&signal=INT")).status == 204
         await client.ask("POST /v1.41/containers/x/stop?signal=INT")
@@ -164,8 +150,6 @@ def test_verbs_pass_their_parameters(served, routes, engine):
         await client.ask("DELETE /containers/x/alias?link=1")
         bad = await client.ask("POST /containers/x/stop?t=abc")
         assert bad.status == 400
-
-    served(routes, scenario)
     assert engine.asked == [
         ("start", "x"),
         ("stop", "x", 3, "INT"),
@@ -178,18 +162,14 @@ def test_verbs_pass_their_parameters(served, routes, engine):
     ]
 
 
-def test_update_and_prune_answer_in_dockers_shape(served, routes, engine):
-    async def scenario(client):
+async def test_update_and_prune_answer_in_dockers_shape(served, routes, engine):
+    async with served(routes) as client:
         answer = await client.ask(
-            "POST /containers/x/update",
-            b'{"Memory":5,"RestartPolicy":{"Name":"always"}}',
-            Content_Type="application/json",
+            "POST /containers/x/update", b'{"Memory":5,"RestartPolicy":{"Name":"always"}}'
         )
         assert json.loads(answer.body) == {"Warnings": None}
         pruned = await client.ask("POST /containers/prune")
         assert json.loads(pruned.body) == {"ContainersDeleted": ["a"], "SpaceReclaimed": 7}
-
-    served(routes, scenario)
     assert engine.asked == [("update", "x", 5, "always")]
 
 
@@ -199,9 +179,9 @@ async def ask_wait(client, path):
     return reader, writer
 
 
-def test_wait_sends_its_headers_before_the_container_ends(served, routes, engine):
-    async def scenario(client):
-        reader, writer = await ask_wait(client, "/containers/x/wait?condition=next-exit")
+async def test_wait_sends_its_headers_before_the_container_ends(served, routes, engine):
+    async with served(routes) as client:
+        reader, _ = await ask_wait(client, "/containers/x/wait?condition=next-exit")
         async with asyncio.timeout(60):
             head = await reader.readuntil(b"\r\n\r\n")
         assert head.startswith(b"HTTP/1.1 200 OK")
@@ -209,39 +189,27 @@ def test_wait_sends_its_headers_before_the_container_ends(served, routes, engine
         engine.ticket.outcome = Outcome(137)
         engine.ticket.done.set()
         assert b'{"StatusCode":137}\n' in await reader.read()
-        writer.close()
-        await writer.wait_closed()
-
-    served(routes, scenario)
     assert engine.asked == [("wait", "x", "next-exit")]
 
 
-def test_wait_of_an_old_client_has_no_condition(served, routes, engine):
-    async def scenario(client):
-        reader, writer = await ask_wait(client, "/v1.29/containers/x/wait?condition=removed")
+async def test_wait_of_an_old_client_has_no_condition(served, routes, engine):
+    async with served(routes) as client:
+        reader, _ = await ask_wait(client, "/v1.29/containers/x/wait?condition=removed")
         await reader.readuntil(b"\r\n\r\n")
         engine.ticket.done.set()
         await reader.read()
-        writer.close()
-        await writer.wait_closed()
-
-    served(routes, scenario)
     assert engine.asked == [("wait", "x", "")]
 
 
-def test_wait_for_an_unknown_container_is_a_404(served, routes):
-    async def scenario(client):
+async def test_wait_for_an_unknown_container_is_a_404(served, routes):
+    async with served(routes) as client:
         assert (await client.ask("POST /containers/nosuch/wait")).status == 404
 
-    served(routes, scenario)
 
-
-def test_waiter_is_given_up_when_its_client_leaves(served, routes, engine):
-    async def scenario(client):
+async def test_waiter_is_given_up_when_its_client_leaves(served, routes, engine):
+    async with served(routes) as client:
         reader, writer = await ask_wait(client, "/containers/x/wait")
         await reader.readuntil(b"\r\n\r\n")
         writer.transport.abort()
         async with asyncio.timeout(60):
             await engine.ticket.given_up.wait()
-
-    served(routes, scenario)

@@ -12,11 +12,9 @@ class Engine:
         return Info(**dict.fromkeys(required, ""))
 
 
-def test_info_has_the_members_of_older_versions_and_makes_no_client_warn(served):
-    async def scenario(client):
+async def test_info_has_the_members_of_older_versions_and_makes_no_client_warn(served):
+    async with served(SystemRouter(system=Engine()).routes()) as client:
         for minor, filters in ((41, True), (48, False), (49, False), (50, None)):
             found = json.loads((await client.ask(f"GET /v1.{minor}/info")).body)
             assert found.get("BridgeNfIptables") is filters
             assert ("Expected" in found["RuncCommit"]) is (minor < 49)
-
-    served(SystemRouter(system=Engine()).routes(), scenario)

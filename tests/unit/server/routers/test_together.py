@@ -23,21 +23,14 @@ class Engine:
             yield [one]
 
 
-def ask(served, *news):
-    engine, answers = Engine(news), []
-
-    async def scenario(client):
-        body = json.dumps(BODY).encode()
-        answers.append(
-            await client.ask("POST /sampan/containers", body, Content_Type="application/json")
-        )
-
-    served(TogetherRouter(together=engine).routes(), scenario)
-    return engine, answers[0]
+async def ask(served, *news):
+    engine = Engine(news)
+    async with served(TogetherRouter(together=engine).routes()) as client:
+        return engine, await client.ask("POST /sampan/containers", json.dumps(BODY).encode())
 
 
-def test_news_come_as_json_objects(served):
-    engine, answer = ask(
+async def test_news_come_as_json_objects(served):
+    engine, answer = await ask(
         served, News("web", Created("c1", [])), News("web"), News("web", failure=Conflict("no"))
     )
     assert [(one.name, one.request.Image) for one in engine.wanted] == [("web", "busybox")]
@@ -49,5 +42,5 @@ def test_news_come_as_json_objects(served):
     ]
 
 
-def test_a_refusal_of_the_whole_is_a_status(served):
-    assert ask(served, NotFound("No such image: x"))[1].status == 404
+async def test_a_refusal_of_the_whole_is_a_status(served):
+    assert (await ask(served, NotFound("No such image: x")))[1].status == 404
