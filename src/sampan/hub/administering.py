@@ -1,44 +1,39 @@
-"""`sampan hub user ...` and `sampan hub org ...`: accounts by command line, for scripts.
+"""`sampan hub user` and `sampan hub org`, and `run`, which runs all commands but the server itself.
 
-    user add [--admin] [--email A] --password-stdin NAME     org add --owner USER NAME
-    user passwd --password-stdin NAME                        org list
-    user list [-q] [--format FORMAT]                         org remove NAME
-    user remove NAME                                         org member --role ROLE ORG USER
-    user quota NAME SIZE|default|unlimited                   org quota NAME SIZE|default|unlimited
-    user invite, codes-off: access_commands.py               org token [--push] ORG DESCRIPTION
-
-They work on the database itself, with a hub running beside them or without one. A password comes
-from standard input or, on a terminal, is asked for: never from the command line. Where no hub is,
-`user add` begins one, since an administrator may come before the first start; the others say so.
+A password comes from standard input or, on a terminal, is asked for: never from the command
+line. `user add` creates the hub if there is none, since an administrator may come before the first
+start; the other commands refuse.
 """
 
 import argparse
 import getpass
 import sys
 import time
-from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeAlias
 
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, SampanError
-from sampan.hub.access_commands import (
-    add_organisation_verbs,
-    add_taking,
-    add_user_verbs,
-    tell_stopped,
-)
-from sampan.hub.accounts import organisation_tokens, organisations, plans, users
+from sampan.hub.accounts import codes, invitations, organisation_tokens, organisations, plans, users
 from sampan.hub.accounts.limits import make_limits
 from sampan.hub.accounts.names import check_password
 from sampan.hub.accounts.passwords import Passwords
 from sampan.hub.accounts.permissions import OrgRole, Scope
-from sampan.hub.automation.handover import Automated, change_rights
+from sampan.hub.automation.handover import Answer, Automated, change_member, change_rights
+from sampan.hub.commands.verbs import (
+    Action,
+    Columns,
+    Show,
+    add_format,
+    add_verb,
+    make_action,
+    print_items,
+    show_plainly,
+)
+from sampan.hub.company import people
 from sampan.hub.config import (
     BadUsage,
     Config,
-    add_storage_flags,
     build,
     check_hub_exists,
     duration_s,
@@ -46,125 +41,108 @@ from sampan.hub.config import (
     size_bytes,
 )
 from sampan.hub.db.engine import Database
-from sampan.hub.helptext import HelpText
 from sampan.hub.tables import open_database
 from sampan.lib.workers import Workers
 
 EXIT_USAGE = 125
 NOT_A_MEMBER = "none"
+ROLES = [role.value for role in OrgRole]
 
-Action = Callable[[argparse.Namespace, Database], None]
-Verbs: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"  # noqa: SLF001 - it has no other name
-Columns = dict[str, tuple[str, Callable[..., object]]]  # field of templates -> heading, value
-
-
-def show_plainly(columns: Columns, items: Sequence[object], _format: str) -> str:
-    """Cells between tabs: for callers that have no tables of their own."""
-    lines = [[heading for heading, _ in columns.values()]]
-    lines += [[str(value(item)) for _, value in columns.values()] for item in items]
-    return "".join("\t".join(cells) + "\n" for cells in lines)
-
-
-Show = Callable[[Columns, Sequence[object], str], str]
+NEEDED, OPTIONAL = "needed", "optional"
 
 
 def user_entry(words: list[str], show: Show = show_plainly) -> int:
-    """Returns the exit status. `show` makes the text of a listing, by `--format`."""
+    """Run `sampan hub user` and return its exit status. `show` formats listings."""
     return run(make_user_parser(show), words)
 
 
 def organisation_entry(words: list[str], show: Show = show_plainly) -> int:
-    """As `user_entry`."""
+    """Run `sampan hub org` and return its exit status. `show` formats listings."""
     return run(make_organisation_parser(show), words)
 
 
 def make_user_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
-    found = make_parser("sampan hub user", "Accounts of a hub")
+    found = make_parser("sampan hub user", "Manage the accounts of a hub")
     verbs = found.add_subparsers(metavar="COMMAND", required=True)
-    add = add_verb(verbs, "add", _add_user, "make an account", named=True)
-    add.add_argument("--admin", action="store_true", help="may administer the hub")
-    add.add_argument("--email", default="", metavar="ADDRESS", help="shown on its page")
-    add.add_argument("--password-stdin", action="store_true", help="read it from standard input")
-    passwd = add_verb(verbs, "passwd", _set_password, "set an account's password", named=True)
-    passwd.add_argument("--password-stdin", action="store_true", help="read it from stdin")
+    verb = partial(add_verb, verbs, named="the account")
+    add = verb("add", _add_user, "create an account")
+    add.add_argument("--admin", action="store_true", help="let it administer the hub")
+    add.add_argument("--email", default="", metavar="ADDRESS", help="its e-mail address")
+    for each in (add, verb("passwd", _set_password, "set an account's password")):
+        each.add_argument(
+            "--password-stdin", action="store_true", help="read the password from standard input"
+        )
     add_format(add_verb(verbs, "list", _list_users, "list accounts"), show)
-    add_taking(add_verb(verbs, "remove", _remove_user, "remove an account", named=True))
-    _add_quota(verbs, "set an account's storage quota")
-    add_user_verbs(partial(add_verb, verbs))
+    _add_take_over(verb("remove", _remove_user, "remove an account"))
+    _add_size(verb("quota", _set_quota, "set an account's storage quota"))
+    invite = add_verb(verbs, "invite", _invite, "print links with which people can sign up")
+    invite.add_argument("--org", default="", metavar="NAME", help="an organisation that they join")
+    invite.add_argument("--role", choices=ROLES, default="member", help="their role in it")
+    invite.add_argument("--team", default="", metavar="NAME", help="a team of it that they join")
+    invite.add_argument("--public-url", metavar="URL", help="where browsers reach the hub")
+    invite.add_argument("emails", nargs="+", metavar="E-MAIL", help="the addresses to invite")
+    verb("codes-off", _turn_codes_off, "turn off an account's two-factor codes")
+    verb("unlink", _unlink, "detach an account from single sign-on; the next of its name gets it")
     return found
 
 
 def make_organisation_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
-    found = make_parser("sampan hub org", "Organisations of a hub")
+    found = make_parser("sampan hub org", "Manage the organisations of a hub")
     verbs = found.add_subparsers(metavar="COMMAND", required=True)
-    add = add_verb(verbs, "add", _add_organisation, "make an organisation", named=True)
+    verb = partial(add_verb, verbs, named="the organisation")
+    add = verb("add", _add_organisation, "create an organisation")
     add.add_argument("--owner", required=True, metavar="USER", help="its first owner")
     add_format(add_verb(verbs, "list", _list_organisations, "list organisations"), show)
-    add_verb(verbs, "remove", _remove_organisation, "remove an organisation", named=True)
-    _add_quota(verbs, "set an organisation's storage quota")
-    add_organisation_verbs(partial(add_verb, verbs))
-    token = add_verb(verbs, "token", _make_token, "make an access token of it", named=True)
-    token.add_argument("label", metavar="DESCRIPTION", help="what will use it")
-    token.add_argument("--push", action="store_true", help="may also push (default: only pull)")
-    token.add_argument("--ends", type=duration_s, metavar="TIME", help="like 90d (default: never)")
-    token.add_argument(
-        "--repository",
-        action="append",
-        default=[],
-        metavar="NAME",
-        help="only for this one, * for any characters (repeatable; default: all)",
+    verb("remove", _remove_organisation, "remove an organisation")
+    _add_size(verb("quota", _set_quota, "set an organisation's storage quota"))
+    needed = verb("codes", _require_codes, "set whether members need two-factor codes")
+    needed.add_argument("needed", choices=[NEEDED, OPTIONAL], help="require codes, or don't")
+    _add_take_over(needed)
+    add_flag = verb("token", _make_token, "create an organisation's access token").add_argument
+    add_flag("label", metavar="DESCRIPTION", help="what will use the token")
+    add_flag("--push", action="store_true", help="allow pushes (default: only pulls)")
+    add_flag(
+        "--ends", type=duration_s, metavar="TIME", help="expire after, like 90d (default: never)"
     )
-    member = add_verb(verbs, "member", _set_member, "set a member's role", named=True)
-    add_taking(member)
+    add_flag("--repository", action="append", default=[], metavar="NAME",
+             help="limit it to these repositories; * for any characters (repeatable)")  # fmt: skip
+    member = verb("member", _set_member, "add or remove a member, or set their role")
+    _add_take_over(member)
     member.add_argument("user", metavar="USER", help="the account")
-    roles = [*(role.value for role in OrgRole), NOT_A_MEMBER]
-    member.add_argument(
-        "--role",
-        choices=roles,
-        default=OrgRole.MEMBER.value,
-        help=f"what it may do (default {OrgRole.MEMBER.value}); {NOT_A_MEMBER}: it leaves",
-    )
+    member.add_argument("--role", choices=[*ROLES, NOT_A_MEMBER], default="member",
+                        help="the role (default member); none removes the member")  # fmt: skip
     return found
 
 
-def add_format(verb: argparse.ArgumentParser, show: Show) -> None:
-    verb.add_argument("--format", default="", metavar="FORMAT", help="table, json or a Go template")
-    verb.add_argument("-q", "--quiet", action="store_true", help="only names")
-    verb.set_defaults(show=show)
-
-
-def add_verb_flags(found: argparse.ArgumentParser, action: Action) -> None:
-    """For `run`."""
-    add_storage_flags(found)
-    found.set_defaults(action=action)
-
-
-def add_verb(
-    verbs: Verbs,
-    name: str,
-    action: Action,
-    summary: str,
-    *,
-    named: bool = False,
-) -> argparse.ArgumentParser:
-    found = verbs.add_parser(
-        name,
-        help=summary,
-        description=summary.capitalize(),
-        allow_abbrev=False,
-        formatter_class=HelpText,
-    )
-    add_verb_flags(found, action)
-    if named:
-        found.add_argument("name", metavar="NAME", help="of the account or organisation")
-    return found
-
-
-def _add_quota(verbs: Verbs, what: str) -> None:
-    quota = add_verb(verbs, "quota", _set_quota, what, named=True)
-    quota.add_argument(
+def _add_size(verb: argparse.ArgumentParser) -> None:
+    verb.add_argument(
         "quota", type=_quota, metavar="SIZE", help="like 20g; `default`: the hub's; `unlimited`"
     )
+
+
+def _add_take_over(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--take-over",
+        action="store_const",
+        dest="automation",
+        const=Answer.TAKE,
+        default=Answer.LEAVE,
+        help="give webhooks and builds that this would stop to the organisation",
+    )
+
+
+def _invite(given: argparse.Namespace, database: Database) -> None:
+    if given.team and not given.org:
+        raise BadUsage("--team needs --org")
+    base = build(given).url
+
+    def work(connection: Connection) -> list[str]:
+        found = organisations.get(connection, given.org) if given.org else None
+        options = {"role": given.role, "team": given.team}
+        return [invitations.invite(connection, each, found, **options) for each in given.emails]
+
+    for email, secret in zip(given.emails, database.write_now(work), strict=True):
+        sys.stdout.write(f"{email}\t{base}/invitation/{secret}\n")
 
 
 def _quota(text: str) -> int | None:
@@ -212,37 +190,6 @@ def _password(given: argparse.Namespace) -> str:
     return check_password(text, name=given.name)
 
 
-def _add_user(given: argparse.Namespace, database: Database) -> None:
-    hashed = Passwords().hash(_password(given))
-    database.write_now(
-        lambda connection: users.create(
-            connection,
-            given.name,
-            password_hash=hashed,
-            email=given.email,
-            is_admin=given.admin,
-        )
-    )
-    sys.stdout.write(f"{given.name}\n")
-
-
-def _set_password(given: argparse.Namespace, database: Database) -> None:
-    hashed = Passwords().hash(_password(given))
-
-    def work(connection: Connection) -> None:
-        users.set_password(connection, users.get(connection, given.name).id, hashed)
-
-    database.write_now(work)
-    sys.stdout.write(f"{given.name}\n")
-
-
-def print_items(given: argparse.Namespace, columns: Columns, items: Sequence[object]) -> None:
-    if given.quiet:
-        columns = {"Name": columns["Name"]}
-    text = "{{.Name}}" if given.quiet else given.format
-    sys.stdout.write(given.show(columns, items, text))
-
-
 def _list_users(given: argparse.Namespace, database: Database) -> None:
     found, _ = database.read_now(lambda connection: users.list_accounts(connection, limit=10**6))
     columns: Columns = {
@@ -252,33 +199,6 @@ def _list_users(given: argparse.Namespace, database: Database) -> None:
         "Status": ("STATUS", lambda account: "active" if account.is_active else "off"),
     }
     print_items(given, columns, found)
-
-
-def _remove_user(given: argparse.Namespace, database: Database) -> None:
-    def work(connection: Connection) -> list[Automated]:
-        change = partial(users.remove, connection, given.name)
-        return change_rights(connection, change, given.automation, holder=given.name)
-
-    tell_stopped(database.write_now(work))
-    sys.stdout.write(f"{given.name}\n")
-
-
-def _set_quota(given: argparse.Namespace, database: Database) -> None:
-    def work(connection: Connection) -> None:
-        found = organisations.find(connection, given.name) or users.get(connection, given.name)
-        plans.set_quota(connection, found.id, given.quota)
-
-    database.write_now(work)
-    sys.stdout.write(f"{given.name}\n")
-
-
-def _add_organisation(given: argparse.Namespace, database: Database) -> None:
-    def work(connection: Connection) -> None:
-        owner = users.get(connection, given.owner)
-        organisations.create(connection, given.name, owner=owner)
-
-    database.write_now(work)
-    sys.stdout.write(f"{given.name}\n")
 
 
 def _list_organisations(given: argparse.Namespace, database: Database) -> None:
@@ -297,11 +217,6 @@ def _list_organisations(given: argparse.Namespace, database: Database) -> None:
     print_items(given, columns, database.read_now(work))
 
 
-def _remove_organisation(given: argparse.Namespace, database: Database) -> None:
-    database.write_now(lambda connection: organisations.remove(connection, given.name))
-    sys.stdout.write(f"{given.name}\n")
-
-
 def _make_token(given: argparse.Namespace, database: Database) -> None:
     paths = [f"{given.name}/{each}" for each in given.repository or ["*"]]
     limits = make_limits(paths, Scope.WRITE if given.push else Scope.READ)
@@ -316,17 +231,68 @@ def _make_token(given: argparse.Namespace, database: Database) -> None:
     sys.stdout.write(f"{database.write_now(work)}\n")
 
 
+def _add_user(given: argparse.Namespace, database: Database) -> None:
+    hashed = Passwords().hash(_password(given))
+    values = {"password_hash": hashed, "email": given.email, "is_admin": given.admin}
+    database.write_now(lambda connection: users.create(connection, given.name, **values))
+    sys.stdout.write(f"{given.name}\n")
+
+
+def _set_password(given: argparse.Namespace, database: Database) -> None:
+    hashed = Passwords().hash(_password(given))
+    database.write_now(lambda c: users.set_password(c, users.get(c, given.name).id, hashed))
+    sys.stdout.write(f"{given.name}\n")
+
+
+@make_action
+def _turn_codes_off(connection: Connection, given: argparse.Namespace) -> None:
+    codes.turn_off(connection, users.get(connection, given.name))
+
+
+@make_action
+def _unlink(connection: Connection, given: argparse.Namespace) -> None:
+    people.release_account(connection, users.get(connection, given.name))
+
+
+@make_action
+def _remove_user(connection: Connection, given: argparse.Namespace) -> None:
+    change = partial(users.remove, connection, given.name)
+    _print_stopped(change_rights(connection, change, given.automation, holder=given.name))
+
+
+@make_action
+def _set_quota(connection: Connection, given: argparse.Namespace) -> None:
+    found = organisations.find(connection, given.name) or users.get(connection, given.name)
+    plans.set_quota(connection, found.id, given.quota)
+
+
+@make_action
+def _add_organisation(connection: Connection, given: argparse.Namespace) -> None:
+    organisations.create(connection, given.name, owner=users.get(connection, given.owner))
+
+
+@make_action
+def _remove_organisation(connection: Connection, given: argparse.Namespace) -> None:
+    organisations.remove(connection, given.name)
+
+
+@make_action
+def _require_codes(connection: Connection, given: argparse.Namespace) -> None:
+    found = organisations.get(connection, given.name)
+    change = partial(organisations.require_codes, connection, found, given.needed == NEEDED)
+    _print_stopped(change_rights(connection, change, given.automation, namespace_id=found.id))
+
+
 def _set_member(given: argparse.Namespace, database: Database) -> None:
     def work(connection: Connection) -> list[Automated]:
         found = organisations.get(connection, given.name)
-        account = users.get(connection, given.user)
-        change = partial(organisations.remove_member, connection, found, account)
-        if given.role != NOT_A_MEMBER:
-            role = OrgRole(given.role)
-            change = partial(organisations.set_member, connection, found, account, role)
-        return change_rights(
-            connection, change, given.automation, namespace_id=found.id, holder=account.name
-        )
+        role = None if given.role == NOT_A_MEMBER else OrgRole(given.role)
+        return change_member(connection, found, given.user, role, given.automation)
 
-    tell_stopped(database.write_now(work))
+    _print_stopped(database.write_now(work))
     sys.stdout.write(f"{given.user}\n")
+
+
+def _print_stopped(stopped: list[Automated]) -> None:
+    for each in stopped:
+        sys.stderr.write(f"stopped: {each.title} of {each.path}\n")

@@ -6,8 +6,10 @@ import time
 from functools import partial
 
 from sampan.hub import administering
-from sampan.hub.administering import add_verb_flags
 from sampan.hub.audit.entries import ACTIONS, Wanted, list_after
+from sampan.hub.commands.verbs import (
+    set_action,
+)
 from sampan.hub.config import duration_s, make_parser
 from sampan.hub.db.engine import Database
 
@@ -20,13 +22,15 @@ def audit_entry(words: list[str]) -> int:
 
 
 def make_audit_parser() -> argparse.ArgumentParser:
-    found = make_parser("sampan hub audit", "Who did what: a JSON object on each line")
-    add_verb_flags(found, _print)
-    found.add_argument("--since", type=duration_s, default=0, metavar="TIME", help="like 24h")
+    found = make_parser("sampan hub audit", "Print the audit log, a JSON object on each line")
+    set_action(found, _print)
+    found.add_argument(
+        "--since", type=duration_s, default=0, metavar="TIME", help="look back, like 24h"
+    )
     found.add_argument("--action", dest="what", choices=list(ACTIONS), metavar="ACTION",
-        default="", help="only these, like repo.tag.push")  # fmt: skip
-    found.add_argument("--actor", default="", metavar="USER", help="only what this one did")
-    found.add_argument("-f", "--follow", action="store_true", help="go on with what happens next")
+        default="", help="only this action, like repo.tag.push")  # fmt: skip
+    found.add_argument("--actor", default="", metavar="USER", help="only this account's actions")
+    found.add_argument("-f", "--follow", action="store_true", help="keep printing new entries")
     found.add_argument("name", nargs="?", metavar="NAME", help="account or organisation")
     return found
 

@@ -7,9 +7,6 @@ from sampan.hub.accounts.permissions import Scope
 from sampan.hub.accounts.scopes import PULL, PUSH, REPOSITORY, Grant
 from sampan.hub.accounts.signing import Signer
 from sampan.hub.accounts.users import Caller
-from sampan.hub.api.build_endpoints import BuildEndpoints
-from sampan.hub.api.routes import Endpoint
-from sampan.hub.api.webhook_endpoints import WebhookEndpoints
 from sampan.hub.auth.access import SERVICE
 from sampan.hub.automation.addresses import parse_network
 from sampan.hub.automation.sealing import load_sealer
@@ -17,10 +14,6 @@ from sampan.hub.automation.service import Automation, AutomationSettings
 from sampan.hub.config import Config
 from sampan.hub.copying.runner import Runner
 from sampan.hub.db.engine import Database
-from sampan.hub.web.routes import SiteRoute
-from sampan.hub.web.views.build_settings import BuildSettingsPages
-from sampan.hub.web.views.builds import BuildPages
-from sampan.hub.web.views.webhooks import WebhookPages
 from sampan.lib.proxies import read_proxies
 from sampan.lib.workers import Workers
 
@@ -63,18 +56,6 @@ class _BuildTokens:
         return self._signer.registry_token(
             caller.name, SERVICE, [grant], life_s=life_s, token_id=caller.token_id
         )
-
-
-def automation_endpoints(automation: Automation) -> tuple[Endpoint, ...]:
-    return (*WebhookEndpoints(automation).endpoints(), *BuildEndpoints(automation).endpoints())
-
-
-def automation_views(automation: Automation) -> tuple[SiteRoute, ...]:
-    return (
-        *WebhookPages(automation).routes(),
-        *BuildSettingsPages(automation).routes(),
-        *BuildPages(automation).routes(),
-    )
 
 
 def make_copies(config: Config, database: Database, signer: Signer) -> Runner:

@@ -4,20 +4,14 @@ Half of the hub's modules are for these. wiring.py loads this one once the regis
 worker thread: a client that pushes or pulls doesn't wait for them.
 """
 
-from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any
+from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
-from sampan.hub.automating import (
-    automation_endpoints,
-    automation_views,
-    make_automation,
-    make_copies,
-)
+from sampan.hub.automating import make_automation, make_copies
 from sampan.hub.automation.service import Automation
 from sampan.hub.config import Config
-from sampan.hub.contents.watching import Watch
+from sampan.hub.contents.scanning import Watch
 from sampan.hub.copying.runner import Runner
 from sampan.hub.faces import Faces
 from sampan.hub.ground import Ground
@@ -47,10 +41,8 @@ class Rest:
 
     def start_jobs(self, tasks: TaskGroup) -> None:
         """What one of several hubs does for all."""
-        jobs: tuple[Callable[[], Coroutine[Any, Any, None]], ...]
-        jobs = (self.watch.scan, self.copies.run)
-        for job in jobs:
-            tasks.create_task(job())
+        tasks.create_task(self.watch.scan())
+        tasks.create_task(self.copies.run())
         self.guard.log_ins.start_jobs(tasks)
         self.automation.start(tasks)
 
@@ -62,16 +54,5 @@ def make_rest(
     database, storage = ground.database, ground.storage
     watch = Watch(database, storage, known_faults=config.known_faults, root=config.root)
     automation = make_automation(config, database, ground.workers, guard.signer)
-    faces = Faces(
-        config,
-        guard,
-        database=database,
-        storage=storage,
-        collect_garbage=collect,
-        drop_uploads=ground.uploads.drop,
-        room=ground.room,
-        faults=watch.faults,
-        endpoints=automation_endpoints(automation),
-        views=(*automation_views(automation), *guard.log_ins.make_views()),
-    )
+    faces = Faces(config, ground, guard, automation, collect_garbage=collect, faults=watch.faults)
     return Rest(faces, automation, watch, make_copies(config, database, guard.signer), guard)

@@ -8,7 +8,9 @@ come from its own password file (PGPASSFILE), S3's keys from where AWS's tools l
 
 import argparse
 import re
+from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlsplit
 
 from sampan.errors import InvalidArgument, NotFound
@@ -16,7 +18,6 @@ from sampan.hub.accounts.plans import Plan
 from sampan.hub.accounts.signup import CLOSED, OPEN, SIGN_UP
 from sampan.hub.company.settings import FILE, Logins, load_logins
 from sampan.hub.db.engine import default_url
-from sampan.hub.helptext import MORE, HelpText
 from sampan.hub.mirror.settings import Upstream, add_credentials, parse_upstreams
 from sampan.lib.dataclass import dataclass, fields
 from sampan.lib.log import LEVELS
@@ -27,6 +28,33 @@ DAY_S = 24 * HOUR_S
 LEAST_LEASE_S = 60
 _PATH = re.compile(r"(/[A-Za-z0-9._~-]+)+")
 UNITS_S = {"s": 1, "m": 60, "h": HOUR_S, "d": DAY_S}
+ABOUT = """Run a registry with accounts
+
+Commands:
+  user     Manage accounts
+  org      Manage organisations
+  rules    Manage retention and immutable tags
+  copy     Replicate images to and from other registries
+  gc       Remove the manifests and blobs that no tag needs
+  audit    Print the audit log
+  logins   Try the mail server, OIDC and LDAP"""
+_HEADINGS = {"options": "Options", "positional arguments": "Arguments"}
+
+
+class HelpText(argparse.RawDescriptionHelpFormatter):
+    """Uses the headings of Sampan's other commands."""
+
+    def add_usage(
+        self,
+        usage: str | None,
+        actions: Iterable[argparse.Action],
+        groups: Iterable[Any],  # argparse has no public name for their class
+        prefix: str | None = None,
+    ) -> None:
+        super().add_usage(usage, actions, groups, "Usage:  " if prefix is None else prefix)
+
+    def start_section(self, heading: str | None) -> None:
+        super().start_section(_HEADINGS.get(heading or "", heading))
 
 
 class BadUsage(InvalidArgument):
@@ -156,19 +184,21 @@ class _Parser(argparse.ArgumentParser):
         raise BadUsage(f"{self.prog}: {message}\nRun '{self.prog} --help' for more information")
 
 
-def make_parser(program: str, description: str, epilog: str = "") -> argparse.ArgumentParser:
+def make_parser(
+    program: str, description: str, usage: str | None = None
+) -> argparse.ArgumentParser:
     """One that raises BadUsage. Flags are named like Config's fields."""
     return _Parser(
         prog=program,
         allow_abbrev=False,
         description=description,
-        epilog=epilog or None,
+        usage=usage,
         formatter_class=HelpText,
     )
 
 
 def parser() -> argparse.ArgumentParser:
-    found = make_parser("sampan hub", "Run a registry with accounts", MORE)
+    found = make_parser("sampan hub", ABOUT, "sampan hub [COMMAND] --root DIR [OPTIONS]")
     add = found.add_argument
     add_storage_flags(found)
     add("--shared", action="store_true", help="other hubs use the same database and bucket")
@@ -187,7 +217,7 @@ def parser() -> argparse.ArgumentParser:
     add("--audit-age", dest="audit_age_s", type=duration_s, metavar="TIME",
         help="how long the audit log goes back (default 365d; 0: for ever)")  # fmt: skip
     add("--known-faults", metavar="PATH",
-        help="reports of faults in packages (OSV): a folder or an archive")  # fmt: skip
+        help="vulnerability reports (OSV): a folder or an archive")  # fmt: skip
     _add_automation_flags(found)
     _add_mirror_flags(found)
     return found
@@ -251,21 +281,27 @@ def _add_mirror_flags(found: argparse.ArgumentParser) -> None:
         help="time after which a tag is asked for again (default 10m)")  # fmt: skip
 
 
-def add_storage_flags(found: argparse.ArgumentParser) -> None:
-    """What every `sampan hub` command needs to know."""
+def add_storage_flags(found: argparse.ArgumentParser, *, has_blobs: bool = True) -> None:
+    """Add the flags that every command takes, so that scripts can pass the same ones to all."""
     add = found.add_argument
     add("--root", type=Path, required=True, metavar="DIR", help="where everything is kept")
     add("--database-url", metavar="URL", help="postgresql://USER@HOST/NAME instead of SQLite")
-    add("--storage", metavar="URL", help="s3://BUCKET/PREFIX instead of files in the root")
-    add("--s3-endpoint", metavar="URL", help="an S3-compatible server (default: AWS)")
-    add("--s3-region", metavar="NAME", help="region of the bucket")
-    add("--lease", dest="lease_s", type=duration_s, metavar="TIME",
-        help="how long blobs that nothing refers to are kept (default 24h)")  # fmt: skip
-    add("--untagged-age", dest="untagged_age_s", type=duration_s, metavar="TIME",
-        help="how long manifests without a tag are kept (default 30d; 0: for ever)")  # fmt: skip
-    add("--upload-age", dest="upload_age_s", type=duration_s, metavar="TIME",
-        help="how long unfinished uploads are kept (default 7d)")  # fmt: skip
-    add("--log-level", choices=sorted(LEVELS), help="least level of log lines (default info)")
+    group = found if has_blobs else found.add_argument_group("Accepted without effect")
+
+    def add_blob_flag(name: str, text: str, **more: Any) -> None:
+        group.add_argument(name, help=text if has_blobs else None, **more)
+
+    add_blob_flag("--storage", "s3://BUCKET/PREFIX instead of files in the root", metavar="URL")
+    add_blob_flag("--s3-endpoint", "an S3-compatible server (default: AWS)", metavar="URL")
+    add_blob_flag("--s3-region", "region of the bucket", metavar="NAME")
+    for name, text in (
+        ("lease", "blobs that nothing refers to are kept (default 24h)"),
+        ("untagged-age", "manifests without a tag are kept (default 30d; 0: for ever)"),
+        ("upload-age", "unfinished uploads are kept (default 7d)"),
+    ):
+        field = name.replace("-", "_") + "_s"
+        add_blob_flag(f"--{name}", f"how long {text}", dest=field, type=duration_s, metavar="TIME")
+    add_blob_flag("--log-level", "least level of log lines (default info)", choices=sorted(LEVELS))
 
 
 def build(given: argparse.Namespace) -> Config:

@@ -1,13 +1,4 @@
-"""`sampan hub copy ...`: copies to and from other registries, by command line.
-
-    add [--tags P] [--every TIME] [--at-push] [--user NAME --password-stdin] NAME FROM TO
-    list [-q] [--format FORMAT]
-    log NAME         what its last run did
-    run NAME         begin now
-    remove NAME
-
-They work on the database; the running hub does the copying.
-"""
+"""`sampan hub copy`: copies to and from other registries, by command line."""
 
 import argparse
 import sys
@@ -15,8 +6,16 @@ import sys
 from sqlalchemy import Connection
 
 from sampan.hub import administering
-from sampan.hub.administering import Columns, Show, add_format, add_verb, print_items, show_plainly
 from sampan.hub.automation.sealing import load_sealer
+from sampan.hub.commands.verbs import (
+    Columns,
+    Show,
+    add_format,
+    add_verb,
+    make_action,
+    print_items,
+    show_plainly,
+)
 from sampan.hub.config import BadUsage, build, duration_s, make_parser
 from sampan.hub.copying import rules
 from sampan.hub.db.engine import Database
@@ -28,21 +27,21 @@ def copy_entry(words: list[str], show: Show = show_plainly) -> int:
 
 
 def make_copy_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
-    found = make_parser("sampan hub copy", "Copies to and from other registries")
+    found = make_parser("sampan hub copy", "Replicate images to and from other registries")
     verbs = found.add_subparsers(metavar="COMMAND", required=True)
-    add = add_verb(verbs, "add", _add, "copy images, now and by rule", named=True)
+    add = add_verb(verbs, "add", _add, "copy images, now and by rule", "the copy")
     add.add_argument("source", metavar="FROM", help="crew/app, crew/*, docker.io/library/python")
     add.add_argument("target", metavar="TO", help="the same, on the other side")
     add.add_argument("--tags", action="append", default=[], metavar="PATTERN",
-        help="only those that match (repeatable; default: all)")  # fmt: skip
-    add.add_argument("--every", type=duration_s, default=0, metavar="TIME", help="again, like 6h")
-    add.add_argument("--at-push", action="store_true", help="again after each push to this hub")
-    add.add_argument("--user", default="", metavar="NAME", help="at the other registry")
-    add.add_argument("--password-stdin", action="store_true", help="read it from standard input")
+        help="copy only matching tags (repeatable; default: all)")  # fmt: skip
+    add.add_argument("--every", type=duration_s, default=0, metavar="TIME", help="repeat, like 6h")
+    add.add_argument("--at-push", action="store_true", help="repeat after each push here")
+    add.add_argument("--user", default="", metavar="NAME", help="account at the other registry")
+    add.add_argument("--password-stdin", action="store_true", help="read its password from stdin")
     add_format(add_verb(verbs, "list", _list, "list copies"), show)
-    add_verb(verbs, "log", _log, "what its last run did", named=True)
-    add_verb(verbs, "run", _run, "begin now", named=True)
-    add_verb(verbs, "remove", _remove, "remove the rule; the images stay", named=True)
+    add_verb(verbs, "log", _log, "show the log of the last run", "the copy")
+    add_verb(verbs, "run", _run, "start a copy now", "the copy")
+    add_verb(verbs, "remove", _remove, "remove the rule; the images stay", "the copy")
     return found
 
 
@@ -88,11 +87,11 @@ def _log(given: argparse.Namespace, database: Database) -> None:
     sys.stdout.write(f"{found.log}\n" if found.log else "")
 
 
-def _run(given: argparse.Namespace, database: Database) -> None:
-    database.write_now(lambda connection: rules.run_now(connection, given.name))
-    sys.stdout.write(f"{given.name}\n")
+@make_action
+def _run(connection: Connection, given: argparse.Namespace) -> None:
+    rules.run_now(connection, given.name)
 
 
-def _remove(given: argparse.Namespace, database: Database) -> None:
-    database.write_now(lambda connection: rules.remove(connection, given.name))
-    sys.stdout.write(f"{given.name}\n")
+@make_action
+def _remove(connection: Connection, given: argparse.Namespace) -> None:
+    rules.remove(connection, given.name)

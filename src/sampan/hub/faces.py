@@ -3,24 +3,28 @@
 Made by completing.py from the parts that the whole hub shares, while the registry already answers.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
 from sampan.hub.accounts.codes import Codes
 from sampan.hub.accounts.second_step import SecondStep
 from sampan.hub.accounts.signup import SignUps
+from sampan.hub.api.build_endpoints import BuildEndpoints
 from sampan.hub.api.calls import answer, caller_of
 from sampan.hub.api.openapi import describe
-from sampan.hub.api.routes import Endpoint, HubApi
+from sampan.hub.api.routes import HubApi
+from sampan.hub.api.webhook_endpoints import WebhookEndpoints
+from sampan.hub.automation.service import Automation
 from sampan.hub.config import Config
 from sampan.hub.contents.searching import FaultFinder
-from sampan.hub.db.engine import Database
+from sampan.hub.ground import Ground
 from sampan.hub.guarding import Guard
 from sampan.hub.services import Services
-from sampan.hub.storage.driver import StorageDriver
-from sampan.hub.v2.room import DiskRoom
-from sampan.hub.web.routes import Site, SiteRoute
+from sampan.hub.web.routes import Site
+from sampan.hub.web.views.build_settings import BuildSettingsPages
+from sampan.hub.web.views.builds import BuildPages
+from sampan.hub.web.views.webhooks import WebhookPages
 
 API_VERSION = "2.0"
 
@@ -31,28 +35,24 @@ class Faces:
     def __init__(
         self,
         config: Config,
+        ground: Ground,
         guard: Guard,
+        automation: Automation,
         *,
-        database: Database,
-        storage: StorageDriver,
         collect_garbage: Callable[[], Awaitable[str]],
-        drop_uploads: Callable[[Sequence[str]], Awaitable[None]],
-        room: DiskRoom,
-        faults: FaultFinder | None = None,
-        endpoints: tuple[Endpoint, ...] = (),
-        views: tuple[SiteRoute, ...] = (),
+        faults: FaultFinder | None,
     ) -> None:
-        log_ins = guard.log_ins
+        log_ins, database = guard.log_ins, ground.database
         self.services = Services(
             database=database,
             workers=guard.workers,
             logins=guard.logins,
             passwords=guard.passwords,
             signer=guard.signer,
-            storage=storage,
+            storage=ground.storage,
             collect_garbage=collect_garbage,
-            drop_uploads=drop_uploads,
-            room=room,
+            drop_uploads=ground.uploads.drop,
+            room=ground.room,
             public_url=config.public_url.rstrip("/"),
             root_path=str(config.root),
             sign_ups=SignUps(config.sign_up, per_hour=config.sign_ups_per_hour),
@@ -67,8 +67,14 @@ class Faces:
             company=log_ins.company,
             faults=faults,
         )
+        endpoints = (
+            *WebhookEndpoints(automation).endpoints(),
+            *BuildEndpoints(automation).endpoints(),
+        )
+        pages = (WebhookPages, BuildSettingsPages, BuildPages)
+        views = [route for make in pages for route in make(automation).routes()]
         self._api = HubApi(self.services, endpoints)
-        self._site = Site(self.services, views)
+        self._site = Site(self.services, (*views, *log_ins.make_views()))
 
     async def may_look(self, request: web.Request) -> bool:
         """At figures of the whole hub: administrators, by whatever token."""

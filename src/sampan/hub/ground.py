@@ -4,13 +4,13 @@ from pathlib import Path
 
 from sampan.hub.config import Config
 from sampan.hub.db.engine import Database
+from sampan.hub.db.locks import SweepLock
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.storage.filesystem import FilesystemDriver
 from sampan.hub.storage.s3 import S3Driver
 from sampan.hub.v2.gc import Ages, Collector
 from sampan.hub.v2.pulls import PullCounts
 from sampan.hub.v2.room import DiskRoom
-from sampan.hub.v2.sweeplock import SweepLock
 from sampan.hub.v2.uploads import Uploads
 from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import Workers

@@ -1,12 +1,4 @@
-"""`sampan hub rules ...`: rules for tags by command line.
-
-    list [-q] [--format FORMAT]
-    retention [--newest N] [--younger DAYS] [--pulled DAYS] [--keep P] [--only P] NAME[/REPOSITORY]
-    immutable [--tags P] NAME/REPOSITORY                    both with --none to remove the rule
-    apply [--dry-run] [NAME[/REPOSITORY]]
-
-They work on the database, beside a running hub or without one. P is a pattern, and repeatable.
-"""
+"""`sampan hub rules`: rules for tags by command line."""
 
 import argparse
 import sys
@@ -15,7 +7,14 @@ from sqlalchemy import Connection, select
 
 from sampan.hub import administering
 from sampan.hub.accounts.standing import RepositoryNotFound
-from sampan.hub.administering import Columns, Show, add_format, add_verb, print_items, show_plainly
+from sampan.hub.commands.verbs import (
+    Columns,
+    Show,
+    add_format,
+    add_verb,
+    print_items,
+    show_plainly,
+)
 from sampan.hub.config import BadUsage, build, count, make_parser
 from sampan.hub.db.engine import Database
 from sampan.hub.db.schema import namespaces, repositories
@@ -31,31 +30,29 @@ def rules_entry(words: list[str], show: Show = show_plainly) -> int:
 
 
 def make_rules_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
-    found = make_parser("sampan hub rules", "Which tags go by themselves, which never change")
+    found = make_parser("sampan hub rules", "Manage retention and immutable tags")
     verbs = found.add_subparsers(metavar="COMMAND", required=True)
     add_format(add_verb(verbs, "list", _list, "list rules"), show)
-    retention = add_verb(verbs, "retention", _set_retention, "set which tags stay")
-    retention.add_argument("--newest", type=count, metavar="N", help="so many of the newest stay")
-    retention.add_argument("--younger", type=count, metavar="DAYS", help="pushed within")
-    retention.add_argument("--pulled", type=count, metavar="DAYS", help="pulled within")
-    retention.add_argument(
-        "--keep", action="append", default=[], metavar="PATTERN", help="tags that always stay"
-    )
-    retention.add_argument(
-        "--only", action="append", default=[], metavar="PATTERN", help="tags that it is for"
-    )
-    retention.add_argument("--none", action="store_true", help="remove the rule")
-    retention.add_argument("path", metavar="NAME[/REPOSITORY]", help="all repositories, or one")
-    immutable = add_verb(verbs, "immutable", _set_immutable, "set which tags never change")
-    immutable.add_argument(
-        "--tags", action="append", default=[], metavar="PATTERN", help="those that match"
-    )
-    immutable.add_argument("--none", action="store_true", help="all may change")
-    immutable.add_argument("path", metavar="NAME/REPOSITORY", help="the repository")
-    apply = add_verb(verbs, "apply", _apply, "remove the tags that go, now")
-    apply.add_argument("--dry-run", action="store_true", help="only say which")
-    apply.add_argument(
-        "path", metavar="NAME[/REPOSITORY]", nargs="?", default="", help="only these"
+    add = add_verb(verbs, "retention", _set_retention, "set which tags are kept").add_argument
+    add("--newest", type=count, metavar="N", help="keep the N newest tags")
+    add("--younger", type=count, metavar="DAYS", help="keep tags pushed within DAYS")
+    add("--pulled", type=count, metavar="DAYS", help="keep tags pulled within DAYS")
+    add("--keep", action="append", default=[], metavar="PATTERN", help="always keep these tags")
+    add("--only", action="append", default=[], metavar="PATTERN", help="apply to these tags alone")
+    add("--none", action="store_true", help="remove the rule")
+    add("path", metavar="NAME[/REPOSITORY]", help="all repositories of NAME, or one")
+    add = add_verb(verbs, "immutable", _set_immutable, "set which tags can't change").add_argument
+    add("--tags", action="append", default=[], metavar="PATTERN", help="protect these tags")
+    add("--none", action="store_true", help="let all tags change")
+    add("path", metavar="NAME/REPOSITORY", help="the repository")
+    add = add_verb(verbs, "apply", _apply, "remove the tags that no rule keeps, now").add_argument
+    add("--dry-run", action="store_true", help="only list them")
+    add(
+        "path",
+        metavar="NAME[/REPOSITORY]",
+        nargs="?",
+        default="",
+        help="only in these repositories",
     )
     return found
 
@@ -107,6 +104,10 @@ def _set_retention(given: argparse.Namespace, database: Database) -> None:
             raise NamespaceNotFound(given.path)
 
     database.write_now(work)
+    going = database.read_now(lambda connection: _preview(connection, given.path))
+    if number := sum(map(len, going.values())):
+        advice = "`sampan hub rules apply --dry-run` lists them"
+        sys.stderr.write(f"tags that the next garbage collection removes: {number} ({advice})\n")
     sys.stdout.write(f"{given.path}\n")
 
 

@@ -8,7 +8,9 @@ from collections.abc import Sequence
 from sampan.errors import InvalidArgument
 from sampan.hub import administering
 from sampan.hub.accounts.login_tables import LDAP
-from sampan.hub.administering import add_verb_flags
+from sampan.hub.commands.verbs import (
+    set_action,
+)
 from sampan.hub.company.leaving import list_linked, read_mapped_teams
 from sampan.hub.company.people import SUBJECT_MOST
 from sampan.hub.company.settings import Ldap, Logins, Mail, Oidc, TeamRule
@@ -24,10 +26,10 @@ def logins_entry(words: list[str]) -> int:
 
 def make_logins_parser() -> argparse.ArgumentParser:
     found = make_parser("sampan hub logins", "Try the mail server, OIDC and LDAP of a hub")
-    add_verb_flags(found, _try_all)
+    set_action(found, _try_all)
     add_logins_flag(found)
-    found.add_argument("--mail-to", default="", metavar="ADDRESS", help="send a letter there")
-    found.add_argument("--person", default="", metavar="NAME", help="look them up by LDAP")
+    found.add_argument("--mail-to", default="", metavar="ADDRESS", help="send a test e-mail there")
+    found.add_argument("--person", default="", metavar="NAME", help="look a person up in LDAP")
     return found
 
 

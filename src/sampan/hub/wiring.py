@@ -20,10 +20,10 @@ from aiohttp import web
 from sampan.hub import below, proxies
 from sampan.hub.audit.entries import prune
 from sampan.hub.automation.addresses import parse_network
+from sampan.hub.below import Later
 from sampan.hub.config import HOUR_S, Config
 from sampan.hub.db.engine import Database
-from sampan.hub.db.locks import JOBS, Turn
-from sampan.hub.elsewhere import Later
+from sampan.hub.db.locks import JOBS, SweepLock, Turn, take_turns
 from sampan.hub.ground import Ground, make_collector, open_storage, staging
 from sampan.hub.guarding import Guard
 from sampan.hub.keys import check_keys
@@ -31,7 +31,6 @@ from sampan.hub.metrics import Metrics
 from sampan.hub.storage.s3 import S3Driver
 from sampan.hub.tables import open_database
 from sampan.hub.tidying.tidier import Tidier
-from sampan.hub.turns import take_turns
 from sampan.hub.v2.access import Access, AllowAll
 from sampan.hub.v2.blobs import Blobs
 from sampan.hub.v2.calls import Parts
@@ -41,7 +40,6 @@ from sampan.hub.v2.quotas import Quotas
 from sampan.hub.v2.room import DiskRoom
 from sampan.hub.v2.routes import Registry
 from sampan.hub.v2.serving import BlobSender
-from sampan.hub.v2.sweeplock import SweepLock
 from sampan.hub.v2.uploads import Uploads
 from sampan.lib.cleanup import shielded
 from sampan.lib.log import fields

@@ -15,6 +15,7 @@ from sqlalchemy import update
 from sampan.hub.accounts.plans import Plan
 from sampan.hub.db import schema
 from sampan.hub.db.engine import Database, default_url
+from sampan.hub.db.locks import SweepLock
 from sampan.hub.db.migrations import migrate
 from sampan.hub.storage.filesystem import FilesystemDriver
 from sampan.hub.v2 import repositories
@@ -27,7 +28,6 @@ from sampan.hub.v2.quotas import Quotas
 from sampan.hub.v2.room import DiskRoom
 from sampan.hub.v2.routes import Registry
 from sampan.hub.v2.serving import BlobSender
-from sampan.hub.v2.sweeplock import SweepLock
 from sampan.hub.v2.uploads import Uploads
 from sampan.lib.workers import Workers
 

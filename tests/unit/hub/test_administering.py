@@ -7,6 +7,8 @@ import socket
 import pytest
 
 from sampan.cli.main import main
+from sampan.hub.commandline import list_flags
+from sampan.hub.config import parser
 
 
 @pytest.fixture
@@ -73,3 +75,9 @@ def test_people_are_invited_and_helped_by_command(hub):
     assert hub("user", "invite", "nonsense") == (1, "", "that is no e-mail address\n")
     assert hub("user", "codes-off", "captain") == (1, "", "captain has no two-factor codes\n")
     assert hub("org", "codes", "crew", "needed") == (0, "crew\n", "")
+
+
+def test_help_names_commands_first_and_explains_only_flags_that_count():
+    assert parser().format_help().splitlines()[4:6] == ["Commands:", "  user     Manage accounts"]
+    assert dict(list_flags(["copy", "log"]))["--lease"] == ""
+    assert "blobs" in dict(list_flags(["gc"]))["--lease"]

@@ -33,7 +33,7 @@ from sampan.hub.accounts.permissions import Scope
 from sampan.hub.accounts.schema import access_tokens
 from sampan.hub.accounts.users import now_ns
 from sampan.hub.audit.entries import note
-from sampan.hub.db.schema import namespaces
+from sampan.hub.db.rows import get_namespace_name, make_record
 from sampan.lib.dataclass import dataclass
 
 LABEL_MOST = 100
@@ -67,17 +67,7 @@ class BeyondCeiling(Denied):
 
 
 def _token(row: Row[Any]) -> AccessToken:
-    return AccessToken(
-        id=row.id,
-        account_id=row.account_id,
-        label=row.label,
-        scope=Scope(row.scope),
-        is_active=row.is_active,
-        created_ns=row.created_ns,
-        expires_ns=row.expires_ns,
-        used_ns=row.used_ns,
-        limits=load(row.limits),
-    )
+    return make_record(AccessToken, row, scope=Scope(row.scope), limits=load(row.limits))
 
 
 def create(
@@ -124,8 +114,7 @@ def create(
 
 
 def _note(connection: Connection, action: str, account_id: int, label: str) -> None:
-    name = select(namespaces.c.name).where(namespaces.c.id == account_id)
-    note(connection, action, connection.execute(name).scalar_one(), label=label)
+    note(connection, action, get_namespace_name(connection, account_id), label=label)
 
 
 def _check_ceiling(maker: AccessToken, scope: Scope, expires_ns: int | None) -> None:

@@ -12,7 +12,7 @@ from sqlalchemy import Connection, delete, select
 
 from sampan.errors import Denied, InvalidArgument, NotFound
 from sampan.hub.accounts import links, organisations, teams, users
-from sampan.hub.accounts.links import INVITATION, Link, make_link
+from sampan.hub.accounts.links import INVITATION, Link
 from sampan.hub.accounts.login_tables import login_links
 from sampan.hub.accounts.names import BadName, check_email
 from sampan.hub.accounts.organisations import Organisation
@@ -21,6 +21,7 @@ from sampan.hub.accounts.token_callers import find_caller
 from sampan.hub.accounts.users import Account, Caller, now_ns
 from sampan.hub.audit.asking import current
 from sampan.hub.audit.entries import note
+from sampan.hub.db.rows import make_record
 from sampan.hub.db.schema import namespaces
 from sampan.lib.dataclass import dataclass
 
@@ -129,7 +130,8 @@ def list_invitations(connection: Connection, organisation: Organisation | None) 
         .order_by(login_links.c.created_ns.desc())
     )
     name = organisation.name if organisation else ""
-    return [link for link in map(make_link, rows) if _holds(connection, link, name)]
+    found = (make_record(Link, row) for row in rows)
+    return [link for link in found if _holds(connection, link, name)]
 
 
 def get(connection: Connection, invitation_id: str) -> Invited:
@@ -138,7 +140,7 @@ def get(connection: Connection, invitation_id: str) -> Invited:
     row = connection.execute(select(login_links).where(mine)).first()
     if row is None:
         raise InvitationNotFound
-    return _invited(connection, make_link(row))
+    return _invited(connection, make_record(Link, row))
 
 
 def _invited(connection: Connection, link: Link) -> Invited:

@@ -9,9 +9,8 @@ One of an account dies with the account's stamp (a new password) and with its e-
 """
 
 import uuid
-from typing import Any
 
-from sqlalchemy import Connection, Row, delete, insert, select, update
+from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import NotFound
 from sampan.hub.accounts.login_tables import confirmed_addresses, login_links
@@ -19,7 +18,8 @@ from sampan.hub.accounts.passwords import fingerprint, new_session_id
 from sampan.hub.accounts.users import Account, find_by_id, now_ns, set_password
 from sampan.hub.audit.asking import Asker, current
 from sampan.hub.audit.entries import note
-from sampan.lib.dataclass import dataclass, fields
+from sampan.hub.db.rows import make_record
+from sampan.lib.dataclass import dataclass
 
 CONFIRM, PASSWORD, INVITATION = "confirm", "password", "invitation"
 LIFE_S = {CONFIRM: 3 * 24 * 3600, PASSWORD: 3600, INVITATION: 7 * 24 * 3600}
@@ -43,11 +43,6 @@ class Link:
 class LinkOver(NotFound):
     def __init__(self) -> None:
         super().__init__("this link was used already, or is too old: ask for a new one")
-
-
-def make_link(row: Row[Any]) -> Link:
-    facts = row._mapping  # noqa: SLF001 - SQLAlchemy's public name for a row as a dict
-    return Link(**{each.name: facts[each.name] for each in fields(Link)})
 
 
 def create(connection: Connection, kind: str, **values: object) -> str:
@@ -99,7 +94,7 @@ def find(connection: Connection, kind: str, secret: str) -> Link:
     ).first()
     if row is None:
         raise LinkOver
-    return make_link(row)
+    return make_record(Link, row)
 
 
 def find_account(connection: Connection, kind: str, secret: str) -> Account:

@@ -13,7 +13,6 @@ from sqlalchemy import (
     Boolean,
     Column,
     Connection,
-    ForeignKey,
     Index,
     String,
     Table,
@@ -22,27 +21,22 @@ from sqlalchemy import (
     false,
 )
 
-from sampan.hub.db.schema import Identifier, metadata
+from sampan.hub.db.schema import make_reference, metadata
 
 LDAP, OIDC = "ldap", "oidc"  # providers
-
-
-def _account(*, primary_key: bool = False, nullable: bool = False) -> Column[int]:
-    key = ForeignKey("accounts.id", ondelete="CASCADE")
-    return Column("account_id", Identifier, key, primary_key=primary_key, nullable=nullable)
 
 
 confirmed_addresses = Table(
     "confirmed_addresses",
     metadata,
-    _account(primary_key=True),
+    make_reference("account_id", "accounts.id", primary_key=True),
     Column("email", String(255), nullable=False),  # counts while it is the account's
 )
 
 second_factors = Table(
     "second_factors",
     metadata,
-    _account(primary_key=True),
+    make_reference("account_id", "accounts.id", primary_key=True),
     Column("secret", Text, nullable=False),
     Column("is_on", Boolean, nullable=False, server_default=false()),  # once a code was right
     Column("last_step", BigInteger, nullable=False, server_default="0"),  # no code counts twice
@@ -52,7 +46,7 @@ recovery_codes = Table(
     "recovery_codes",
     metadata,
     Column("fingerprint", String(64), primary_key=True),
-    _account(),
+    make_reference("account_id", "accounts.id"),
     Index("recovery_codes_by_account", "account_id"),
 )
 
@@ -63,7 +57,7 @@ outside_logins = Table(
     # whose `subject` it is: of OpenID Connect the provider's address, "" for the directory
     Column("issuer", String(255), primary_key=True, server_default=""),
     Column("subject", String(255), primary_key=True),
-    _account(),
+    make_reference("account_id", "accounts.id"),
     Column("seen_ns", BigInteger, nullable=False),  # when the provider last knew the person
     Column("is_gone", Boolean, nullable=False, server_default=false()),  # so the account is off
     Column("is_warned", Boolean, nullable=False, server_default=false()),  # by a letter, before
@@ -78,11 +72,11 @@ login_links = Table(
     Column("id", String(36), primary_key=True),
     Column("fingerprint", String(64), nullable=False, unique=True),
     Column("kind", String(16), nullable=False),
-    _account(nullable=True),
+    make_reference("account_id", "accounts.id", nullable=True),
     # the account's at that time; of an invitation: the inviter's access token, if one was used
     Column("stamp", String(32), nullable=False, server_default=""),
     Column("email", String(255), nullable=False, server_default=""),
-    Column("organisation_id", Identifier, ForeignKey("organisations.id", ondelete="CASCADE")),
+    make_reference("organisation_id", "organisations.id", nullable=True),
     Column("role", String(16), nullable=False, server_default=""),
     Column("team", String(30), nullable=False, server_default=""),
     Column("inviter", String(255), nullable=False, server_default=""),

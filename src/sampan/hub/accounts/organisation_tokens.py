@@ -10,7 +10,7 @@ import uuid
 from collections.abc import Sequence
 from typing import Any
 
-from sqlalchemy import Connection, Row, delete, func, insert, select, update
+from sqlalchemy import Connection, Row, delete, insert, select, update
 
 from sampan.hub.accounts import limits
 from sampan.hub.accounts.access_tokens import TokenNotFound, check_label
@@ -23,6 +23,7 @@ from sampan.hub.accounts.schema import organisation_tokens as rows
 from sampan.hub.accounts.users import Account, Caller, now_ns
 from sampan.hub.audit.asking import current
 from sampan.hub.audit.entries import note
+from sampan.hub.db.rows import count_rows, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces
 from sampan.lib.dataclass import dataclass
 
@@ -48,8 +49,7 @@ class OrganisationToken:
 
 
 def _token(row: Row[Any]) -> OrganisationToken:
-    facts = {name: getattr(row, name) for name in OrganisationToken.__slots__}
-    return OrganisationToken(**{**facts, "limits": limits.load(row.limits)})
+    return make_record(OrganisationToken, row, limits=limits.load(row.limits))
 
 
 def create(
@@ -108,8 +108,7 @@ def list_tokens(
     mine = rows.c.organisation_id == organisation.id
     query = select(rows).where(mine).order_by(rows.c.created_ns.desc(), rows.c.id)
     found = connection.execute(query.limit(limit).offset(offset))
-    count = connection.execute(select(func.count()).select_from(rows).where(mine)).scalar_one()
-    return [_token(row) for row in found], count
+    return [_token(row) for row in found], count_rows(connection, query)
 
 
 def edit(

@@ -9,7 +9,7 @@ of the images without a namespace in their name; only an administrator makes it.
 
 from typing import Any
 
-from sqlalchemy import Connection, Row, Select, delete, insert, select, update
+from sqlalchemy import Connection, Select, delete, insert, select, update
 
 from sampan.errors import Denied, NotFound
 from sampan.hub.accounts.ownership import (
@@ -29,6 +29,7 @@ from sampan.hub.accounts.schema import (
 )
 from sampan.hub.accounts.users import Account, Caller, list_by_ids
 from sampan.hub.audit.entries import note
+from sampan.hub.db.rows import get_namespace_name, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces
 from sampan.lib.dataclass import dataclass
 
@@ -82,10 +83,6 @@ def _query() -> Select[Any]:
     )
 
 
-def _organisation(row: Row[Any]) -> Organisation:
-    return Organisation(**row._mapping)  # noqa: SLF001 - SQLAlchemy's public name - SQLAlchemy's public name
-
-
 def create(
     connection: Connection, name: str, *, owner: Account, full_name: str = ""
 ) -> Organisation:
@@ -103,7 +100,7 @@ def create(
 
 def find(connection: Connection, name: str) -> Organisation | None:
     row = connection.execute(_query().where(namespaces.c.name == name)).first()
-    return _organisation(row) if row else None
+    return make_record(Organisation, row) if row else None
 
 
 def get(connection: Connection, name: str) -> Organisation:
@@ -136,7 +133,10 @@ def enter(
 
 
 def list_organisations(connection: Connection) -> list[Organisation]:
-    return [_organisation(row) for row in connection.execute(_query().order_by(namespaces.c.name))]
+    return [
+        make_record(Organisation, row)
+        for row in connection.execute(_query().order_by(namespaces.c.name))
+    ]
 
 
 def edit(
@@ -147,8 +147,7 @@ def edit(
         .where(organisations.c.id == organisation_id)
         .values(full_name=full_name.strip()[:100], private_by_default=private_by_default)
     )
-    name = select(namespaces.c.name).where(namespaces.c.id == organisation_id)
-    note(connection, "org.edit", connection.execute(name).scalar_one())
+    note(connection, "org.edit", get_namespace_name(connection, organisation_id))
 
 
 def require_codes(
@@ -188,12 +187,7 @@ def of_account(connection: Connection, account_id: int) -> list[tuple[Organisati
         .where(organisation_members.c.account_id == account_id)
         .order_by(namespaces.c.name)
     )
-    found = []
-    for row in rows:
-        facts = dict(row._mapping)  # noqa: SLF001 - SQLAlchemy's public name
-        role = OrgRole(facts.pop("role"))
-        found.append((Organisation(**facts), role))
-    return found
+    return [(make_record(Organisation, row), OrgRole(row.role)) for row in rows]
 
 
 def role_of(connection: Connection, organisation_id: int, account_id: int) -> OrgRole | None:
@@ -229,13 +223,12 @@ def list_members(connection: Connection, organisation_id: int) -> list[Member]:
     ):
         theirs.setdefault(row.account_id, []).append(row.name)
     return [
-        Member(
-            row.id,
-            row.name,
-            row.full_name,
-            row.email,
-            OrgRole(row.role),
-            tuple(theirs.get(row.id, ())),
+        make_record(
+            Member,
+            row,
+            account_id=row.id,
+            role=OrgRole(row.role),
+            teams=tuple(theirs.get(row.id, ())),
         )
         for row in rows
     ]

@@ -30,26 +30,7 @@ from sqlalchemy import (
 
 from sampan.hub.accounts import login_tables
 from sampan.hub.db.migrations import Part
-from sampan.hub.db.schema import Identifier, metadata
-
-
-def _account(*, primary_key: bool = False) -> Column[int]:
-    return Column(
-        "account_id",
-        Identifier,
-        ForeignKey("accounts.id", ondelete="CASCADE"),
-        primary_key=primary_key,
-        nullable=False,
-    )
-
-
-def _repository() -> Column[int]:
-    return Column(
-        "repository_id",
-        Identifier,
-        ForeignKey("repositories.id", ondelete="CASCADE"),
-        primary_key=True,
-    )
+from sampan.hub.db.schema import Identifier, make_reference, metadata
 
 
 def _role() -> Column[str]:
@@ -59,7 +40,7 @@ def _role() -> Column[str]:
 accounts = Table(
     "accounts",
     metadata,
-    Column("id", Identifier, ForeignKey("namespaces.id", ondelete="CASCADE"), primary_key=True),
+    make_reference("id", "namespaces.id", primary_key=True),
     Column("password_hash", String(255)),
     Column("stamp", String(32), nullable=False),
     Column("full_name", String(100), nullable=False, server_default=""),
@@ -73,7 +54,7 @@ accounts = Table(
 organisations = Table(
     "organisations",
     metadata,
-    Column("id", Identifier, ForeignKey("namespaces.id", ondelete="CASCADE"), primary_key=True),
+    make_reference("id", "namespaces.id", primary_key=True),
     Column("full_name", String(100), nullable=False, server_default=""),
     Column("private_by_default", Boolean, nullable=False, server_default=false()),
     Column("needs_codes", Boolean, nullable=False, server_default=false()),  # two-factor ones
@@ -82,13 +63,8 @@ organisations = Table(
 organisation_members = Table(
     "organisation_members",
     metadata,
-    Column(
-        "organisation_id",
-        Identifier,
-        ForeignKey("organisations.id", ondelete="CASCADE"),
-        primary_key=True,
-    ),
-    _account(primary_key=True),
+    make_reference("organisation_id", "organisations.id", primary_key=True),
+    make_reference("account_id", "accounts.id", primary_key=True),
     _role(),
     Index("organisation_members_by_account", "account_id"),
 )
@@ -97,12 +73,7 @@ teams = Table(
     "teams",
     metadata,
     Column("id", Identifier, primary_key=True),
-    Column(
-        "organisation_id",
-        Identifier,
-        ForeignKey("organisations.id", ondelete="CASCADE"),
-        nullable=False,
-    ),
+    make_reference("organisation_id", "organisations.id"),
     Column("name", String(30), nullable=False),
     Column("description", String(255), nullable=False, server_default=""),
     UniqueConstraint("organisation_id", "name"),
@@ -111,16 +82,16 @@ teams = Table(
 team_members = Table(
     "team_members",
     metadata,
-    Column("team_id", Identifier, ForeignKey("teams.id", ondelete="CASCADE"), primary_key=True),
-    _account(primary_key=True),
+    make_reference("team_id", "teams.id", primary_key=True),
+    make_reference("account_id", "accounts.id", primary_key=True),
     Index("team_members_by_account", "account_id"),
 )
 
 team_roles = Table(
     "team_roles",
     metadata,
-    Column("team_id", Identifier, ForeignKey("teams.id", ondelete="CASCADE"), primary_key=True),
-    _repository(),
+    make_reference("team_id", "teams.id", primary_key=True),
+    make_reference("repository_id", "repositories.id", primary_key=True),
     _role(),
     Index("team_roles_by_repository", "repository_id"),
 )
@@ -128,8 +99,8 @@ team_roles = Table(
 collaborators = Table(
     "collaborators",
     metadata,
-    _repository(),
-    _account(primary_key=True),
+    make_reference("repository_id", "repositories.id", primary_key=True),
+    make_reference("account_id", "accounts.id", primary_key=True),
     _role(),
     Index("collaborators_by_account", "account_id"),
 )
@@ -137,8 +108,8 @@ collaborators = Table(
 stars = Table(
     "stars",
     metadata,
-    _account(primary_key=True),
-    _repository(),
+    make_reference("account_id", "accounts.id", primary_key=True),
+    make_reference("repository_id", "repositories.id", primary_key=True),
     Column("starred_ns", BigInteger, nullable=False),
     Index("stars_by_repository", "repository_id"),
 )
@@ -147,7 +118,7 @@ access_tokens = Table(
     "access_tokens",
     metadata,
     Column("id", String(36), primary_key=True),
-    _account(),
+    make_reference("account_id", "accounts.id"),
     Column("label", String(100), nullable=False),
     Column("scope", String(32), nullable=False),
     Column("fingerprint", String(64), nullable=False, unique=True),
@@ -167,12 +138,7 @@ organisation_tokens = Table(
     "organisation_tokens",
     metadata,
     Column("id", String(36), primary_key=True),
-    Column(
-        "organisation_id",
-        Identifier,
-        ForeignKey("organisations.id", ondelete="CASCADE"),
-        nullable=False,
-    ),
+    make_reference("organisation_id", "organisations.id"),
     Column("label", String(100), nullable=False),
     Column("description", String(255), nullable=False, server_default=""),
     Column("creator", String(255), nullable=False),  # a name: the token outlives the account
@@ -189,7 +155,7 @@ sessions = Table(
     "sessions",
     metadata,
     Column("fingerprint", String(64), primary_key=True),
-    _account(),
+    make_reference("account_id", "accounts.id"),
     Column("stamp", String(32), nullable=False),
     Column("created_ns", BigInteger, nullable=False),
     Column("expires_ns", BigInteger, nullable=False),

@@ -16,8 +16,7 @@ from sqlalchemy import Connection
 
 from sampan.errors import Denied
 from sampan.hub.accounts import users
-from sampan.hub.accounts.hourly import Hourly
-from sampan.hub.accounts.throttle import TooManyAttempts, place_of
+from sampan.hub.accounts.throttle import Hourly, TooManyAttempts, place_of
 from sampan.hub.accounts.users import Account
 
 OPEN, APPROVAL, CLOSED = "open", "approval", "closed"

@@ -9,7 +9,6 @@ from typing import Any
 from sqlalchemy import (
     ColumnElement,
     Connection,
-    Row,
     Select,
     false,
     literal,
@@ -41,6 +40,7 @@ from sampan.hub.accounts.schema import (
     team_roles,
 )
 from sampan.hub.accounts.users import Account, Caller
+from sampan.hub.db.rows import make_record
 from sampan.hub.db.schema import namespaces, repositories
 from sampan.hub.v2.repositories import find_id
 from sampan.lib.dataclass import dataclass
@@ -102,16 +102,11 @@ def repository_query() -> Select[Any]:
     )
 
 
-def repository_of(row: Row[Any]) -> Repository:
-    facts = row._mapping  # noqa: SLF001 - SQLAlchemy's public name for a row as a dict
-    return Repository(**{name: facts[name] for name in Repository.__slots__})
-
-
 def find_repository(connection: Connection, namespace: str, name: str) -> Repository | None:
     """Also by a name that it had before."""
     found = find_id(connection, f"{namespace}/{name}")
     row = connection.execute(repository_query().where(repositories.c.id == found)).first()
-    return repository_of(row) if row else None
+    return make_record(Repository, row) if row else None
 
 
 def standing(

@@ -11,6 +11,7 @@ from sampan.hub.accounts.permissions import Role
 from sampan.hub.accounts.schema import accounts, collaborators, team_members, team_roles, teams
 from sampan.hub.accounts.users import Account
 from sampan.hub.audit.entries import note, note_repository
+from sampan.hub.db.rows import get_namespace_name
 from sampan.hub.db.schema import namespaces, repositories
 from sampan.lib.dataclass import dataclass
 
@@ -116,13 +117,13 @@ def edit(connection: Connection, team: Team, *, name: str, description: str) -> 
     )
 
 
-def _organisation_of(connection: Connection, team: Team) -> str:
-    name = select(namespaces.c.name).where(namespaces.c.id == team.organisation_id)
-    return str(connection.execute(name).scalar_one())
-
-
 def remove(connection: Connection, team: Team) -> None:
-    note(connection, "org.team.delete", _organisation_of(connection, team), team=team.name)
+    note(
+        connection,
+        "org.team.delete",
+        get_namespace_name(connection, team.organisation_id),
+        team=team.name,
+    )
     connection.execute(delete(teams).where(teams.c.id == team.id))
 
 
@@ -174,7 +175,7 @@ def remove_member(connection: Connection, team: Team, account: Account) -> None:
     )
     if gone.rowcount == 0:
         raise MemberNotFound(account.name, team.name)
-    owner = _organisation_of(connection, team)
+    owner = get_namespace_name(connection, team.organisation_id)
     note(connection, "org.team.member.remove", owner, who=account.name, team=team.name)
 
 

@@ -11,7 +11,7 @@ Safe from several threads.
 import ipaddress
 import threading
 import time
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable
 
 from sampan.errors import Denied
@@ -22,6 +22,34 @@ FREE_ADDRESS = 30
 WINDOW_S = 900.0
 LONGEST_S = 300.0
 KEYS = 10_000
+HOUR_S = 3600.0
+
+
+class Hourly:
+    """`most` 0: any number."""
+
+    def __init__(self, most: int, *, clock: Callable[[], float] = time.monotonic) -> None:
+        self._most = most
+        self._clock = clock
+        self._taken: OrderedDict[str, deque[float]] = OrderedDict()
+        self._lock = threading.Lock()
+
+    def take(self, key: str) -> float:
+        """Counts one more and returns 0, or else the seconds until there is room."""
+        if not self._most:
+            return 0.0
+        now = self._clock()
+        with self._lock:
+            times = self._taken.pop(key, None) or deque()
+            self._taken[key] = times
+            while times and now - times[0] >= HOUR_S:
+                times.popleft()
+            if len(times) >= self._most:
+                return HOUR_S - (now - times[0])
+            times.append(now)
+            while len(self._taken) > KEYS:
+                self._taken.popitem(last=False)
+        return 0.0
 
 
 class TooManyAttempts(Denied):

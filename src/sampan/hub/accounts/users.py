@@ -11,7 +11,6 @@ from typing import Any
 from sqlalchemy import (
     ColumnElement,
     Connection,
-    Row,
     Select,
     func,
     insert,
@@ -41,6 +40,7 @@ from sampan.hub.accounts.ownership import (
 from sampan.hub.accounts.permissions import Scope
 from sampan.hub.accounts.schema import accounts
 from sampan.hub.audit.entries import note
+from sampan.hub.db.rows import get_namespace_name, list_page, make_record
 from sampan.hub.db.schema import USER, namespaces
 from sampan.lib.dataclass import dataclass
 
@@ -197,18 +197,14 @@ def _is_linked(provider: str) -> ColumnElement[bool]:
     return select(link.account_id).where(mine).exists()
 
 
-def _account(row: Row[Any]) -> Account:
-    return Account(**row._mapping)  # noqa: SLF001 - SQLAlchemy's public name for a row as a dict
-
-
 def find(connection: Connection, name: str) -> Account | None:
     row = connection.execute(_query().where(namespaces.c.name == name)).first()
-    return _account(row) if row else None
+    return make_record(Account, row) if row else None
 
 
 def find_by_id(connection: Connection, account_id: int) -> Account | None:
     row = connection.execute(_query().where(accounts.c.id == account_id)).first()
-    return _account(row) if row else None
+    return make_record(Account, row) if row else None
 
 
 def find_by_email(connection: Connection, email: str) -> Account | None:
@@ -222,7 +218,8 @@ def list_by_email(connection: Connection, email: str) -> list[Account]:
     """Who confirmed the address comes first: others may only say that it is theirs."""
     rows = connection.execute(_query().where(func.lower(accounts.c.email) == email.lower()))
     proven = _confirmers(connection, email)
-    return sorted(map(_account, rows), key=lambda each: (each.id not in proven, each.id))
+    found = (make_record(Account, row) for row in rows)
+    return sorted(found, key=lambda each: (each.id not in proven, each.id))
 
 
 def _confirmers(connection: Connection, email: str) -> set[int]:
@@ -232,7 +229,10 @@ def _confirmers(connection: Connection, email: str) -> set[int]:
 
 
 def list_by_ids(connection: Connection, ids: Select[tuple[int]]) -> list[Account]:
-    return [_account(row) for row in connection.execute(_query().where(accounts.c.id.in_(ids)))]
+    return [
+        make_record(Account, row)
+        for row in connection.execute(_query().where(accounts.c.id.in_(ids)))
+    ]
 
 
 def get(connection: Connection, name: str) -> Account:
@@ -251,10 +251,8 @@ def list_accounts(
         namespaces.c.name.contains(search, autoescape=True),
         func.lower(accounts.c.full_name).contains(search.lower(), autoescape=True),
     )
-    base = _query().where(wanted)
-    count = connection.execute(select(func.count()).select_from(base.subquery())).scalar_one()
-    rows = connection.execute(base.order_by(namespaces.c.name).limit(limit).offset(offset))
-    return [_account(row) for row in rows], count
+    query = _query().where(wanted).order_by(namespaces.c.name)
+    return list_page(connection, Account, query, limit, offset)
 
 
 def set_password(connection: Connection, account_id: int, password_hash: str) -> None:
@@ -266,7 +264,7 @@ def set_password(connection: Connection, account_id: int, password_hash: str) ->
     if account is not None and account.by_ldap:
         raise PasswordElsewhere(account.name)
     _update(connection, account_id, password_hash=password_hash, stamp=new_stamp())
-    note(connection, "user.password", _name(connection, account_id))
+    note(connection, "user.password", get_namespace_name(connection, account_id))
 
 
 def drop_password(connection: Connection, account_id: int) -> None:
@@ -303,12 +301,7 @@ def set_profile(
         email=check_email(email.strip()),
         private_by_default=private_by_default,
     )
-    note(connection, "user.edit", _name(connection, account_id), change="profile")
-
-
-def _name(connection: Connection, account_id: int) -> str:
-    name = select(namespaces.c.name).where(namespaces.c.id == account_id)
-    return str(connection.execute(name).scalar_one())
+    note(connection, "user.edit", get_namespace_name(connection, account_id), change="profile")
 
 
 def set_flags(
@@ -323,13 +316,13 @@ def set_flags(
     if is_admin is not None:
         _update(connection, account_id, is_admin=is_admin)
         change = "administrator" if is_admin else "no administrator"
-        note(connection, "user.edit", _name(connection, account_id), change=change)
+        note(connection, "user.edit", get_namespace_name(connection, account_id), change=change)
     if is_active is not None:
         more = {} if is_active else {"stamp": new_stamp()}
         _update(connection, account_id, is_active=is_active, **more)
         change = "switched on" if is_active else "switched off"
         change += f" ({why})" if why else ""
-        note(connection, "user.edit", _name(connection, account_id), change=change)
+        note(connection, "user.edit", get_namespace_name(connection, account_id), change=change)
 
 
 def _update(connection: Connection, account_id: int, **values: object) -> None:

@@ -43,9 +43,9 @@ class _OldToken(msgspec.Struct, frozen=True):
     description: str = ""
 
 
-async def login(call: Call) -> web.Response:
+async def login(call: Call, given: _Login) -> web.Response:
     """An account with two-factor codes gets a ticket for `codes_login` in the place of a token."""
-    given, services = await call.body(_Login), call.services
+    services = call.services
     attempt = Attempt(given.username, given.password, call.request.remote or "")
     caller = await services.workers.run(services.logins.check_first, attempt)
     if caller.account and caller.account.has_codes and caller.scope is None:
@@ -58,8 +58,8 @@ def _ask_for_code(ticket: str, text: str = "") -> web.Response:
     return answer({"detail": text, "message": text, "login_2fa_token": ticket}, 401)
 
 
-async def codes_login(call: Call) -> web.Response:
-    given, services = await call.body(_Code), call.services
+async def codes_login(call: Call, given: _Code) -> web.Response:
+    services = call.services
     step, address = services.second_step, call.request.remote or ""
     try:
         account = await services.workers.run(step.check, given.login_2fa_token, given.code, address)
@@ -77,8 +77,8 @@ async def _logged_in(call: Call, caller: users.Caller) -> web.Response:
     return answer(shape)
 
 
-async def auth_token(call: Call) -> web.Response:
-    given, services = await call.body(_Secret), call.services
+async def auth_token(call: Call, given: _Secret) -> web.Response:
+    services = call.services
     attempt = Attempt(given.identifier, given.secret, call.request.remote or "")
     caller = await services.workers.run(services.logins.check, attempt)
     await services.workers.run(services.logins.note_login, caller)
@@ -97,7 +97,7 @@ async def own_account(call: Call) -> web.Response:
 async def own_organisations(call: Call) -> web.Response:
     account, part = call.account(), call.part()
     found = await call.read(lambda connection: organisations.of_account(connection, account.id))
-    chosen = found[part.offset : part.offset + part.size]
+    chosen = part.cut(found)
     return call.page(part, len(found), [shapes.organisation(each) for each, _ in chosen])
 
 
@@ -119,14 +119,12 @@ async def list_tokens(call: Call) -> web.Response:
     return call.page(part, count, rows, active_count=active)
 
 
-async def create_token(call: Call) -> web.Response:
-    given = await call.body(_NewToken)
+async def create_token(call: Call, given: _NewToken) -> web.Response:
     return await _create(call, given, _one_scope(given.scopes))
 
 
-async def create_token_old(call: Call) -> web.Response:
+async def create_token_old(call: Call, given: _OldToken) -> web.Response:
     """The shape of before scopes."""
-    given = await call.body(_OldToken)
     return await _create(call, _NewToken(token_label=given.description), Scope.ADMIN)
 
 
@@ -153,9 +151,8 @@ async def get_token(call: Call) -> web.Response:
     return answer(shapes.access_token(token, account))
 
 
-async def edit_token(call: Call) -> web.Response:
+async def edit_token(call: Call, given: _TokenChange) -> web.Response:
     account, token_id = call.account(least=Scope.ADMIN), call.text("uuid")
-    given = await call.body(_TokenChange)
     token = await call.write(
         lambda connection: access_tokens.edit(
             connection,

@@ -10,7 +10,6 @@ from sampan.errors import InvalidArgument
 from sampan.hub.api.calls import Call, answer, nothing
 from sampan.hub.api.routes import Endpoint
 from sampan.hub.api.shapes import time_text
-from sampan.hub.api.webhook_endpoints import demanded
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.queue import Build, State
 from sampan.hub.automation.builds.remotes import parse_remote
@@ -105,15 +104,15 @@ class BuildEndpoints:
 
     async def get_source(self, call: Call) -> web.Response:
         def work(connection: Connection) -> dict[str, Any]:
-            return self._source(call, connection, demanded(connection, call).repository.id)
+            return self._source(call, connection, call.demand(connection).repository.id)
 
         return answer(await call.read(work))
 
-    async def set_source(self, call: Call) -> web.Response:
-        given, sealer = await call.body(_Source), self._automation.sealer
+    async def set_source(self, call: Call, given: _Source) -> web.Response:
+        sealer = self._automation.sealer
 
         def work(connection: Connection) -> dict[str, Any]:
-            seen = demanded(connection, call)
+            seen = call.demand(connection)
             repository_id = seen.repository.id
             if given.source_url:
                 who = name_source_holder(seen, call.caller)
@@ -135,7 +134,7 @@ class BuildEndpoints:
 
     async def unlink(self, call: Call) -> web.Response:
         def work(connection: Connection) -> None:
-            sources.unlink(connection, demanded(connection, call).repository.id)
+            sources.unlink(connection, call.demand(connection).repository.id)
 
         await call.write(work)
         return nothing()
@@ -144,17 +143,16 @@ class BuildEndpoints:
         part = call.part()
 
         def work(connection: Connection) -> tuple[list[Build], int]:
-            repository_id = demanded(connection, call).repository.id
+            repository_id = call.demand(connection).repository.id
             return queue.list_builds(connection, repository_id, limit=part.size, offset=part.offset)
 
         found, count = await call.read(work)
         return call.page(part, count, [build_shape(each) for each in found])
 
-    async def start(self, call: Call) -> web.Response:
-        given = await call.body(_Start)
+    async def start(self, call: Call, given: _Start) -> web.Response:
 
         def work(connection: Connection) -> list[dict[str, Any]]:
-            repository_id, who = demanded(connection, call).repository.id, call.account().name
+            repository_id, who = call.demand(connection).repository.id, call.account().name
             made = start_builds(
                 connection, repository_id, given.source_type, given.source_name, who=who
             )
@@ -187,7 +185,7 @@ class BuildEndpoints:
 
 def _build(connection: Connection, call: Call) -> Build:
     """Raises BuildNotFound, InvalidArgument."""
-    repository_id, text = demanded(connection, call).repository.id, call.text("id")
+    repository_id, text = call.demand(connection).repository.id, call.text("id")
     if not (text.isascii() and text.isdecimal() and len(text) <= _DIGITS):
         raise InvalidArgument("a build's id is a number")
     return queue.get(connection, int(text), repository_id)

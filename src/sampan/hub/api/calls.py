@@ -8,51 +8,33 @@ or an access token. A token that doesn't hold is an error, never taken for nobod
 """
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Any, TypeVar
 from urllib.parse import parse_qsl
 
 import msgspec
 from aiohttp import web
-from sqlalchemy import Connection
 
 from sampan.errors import (
-    AlreadyExists,
-    Conflict,
     Denied,
     InvalidArgument,
     NotFound,
     SampanError,
-    Unauthenticated,
-    Unavailable,
-    Unsupported,
 )
 from sampan.hub.accounts.permissions import Scope
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.users import NOBODY, Account, Caller
 from sampan.hub.auth.credentials import authorization, basic_attempt
+from sampan.hub.exchange import Exchange, Paging, describe_error, find_status
 from sampan.hub.services import Services
-from sampan.lib.dataclass import dataclass
 
 BODY_LIMIT_BYTES = 1 << 20
 PAGE_SIZE, PAGE_SIZE_MOST = 10, 100
 LAST_NS = 2**63 - 1  # that a database holds
 
-Result = TypeVar("Result")
 Shape = TypeVar("Shape")
 
-_STATUS: tuple[tuple[type[SampanError], int], ...] = (
-    (TooManyAttempts, 429),
-    (Unauthenticated, 401),
-    (Denied, 403),
-    (NotFound, 404),
-    (AlreadyExists, 409),
-    (Conflict, 409),
-    (InvalidArgument, 400),
-    (Unsupported, 501),
-    (Unavailable, 503),
-)
 _DIGITS = re.compile(r"[0-9]{1,9}")
 
 
@@ -66,38 +48,12 @@ class NeedsScope(Denied):
         super().__init__(f"access token scope {scope} is needed")
 
 
-@dataclass(frozen=True, slots=True)
-class Part:
-    """The slice of a list that a page is."""
-
-    page: int
-    size: int
-
-    @property
-    def offset(self) -> int:
-        return (self.page - 1) * self.size
-
-
-class Call:
+class Call(Exchange):
     """One request with the services that answer it."""
-
-    def __init__(self, request: web.Request, services: Services, caller: Caller) -> None:
-        self.request = request
-        self.services = services
-        self.caller = caller
-
-    def text(self, name: str) -> str:
-        """A part of the path."""
-        return self.request.match_info[name].replace("~", "/")
-
-    def query(self, name: str, default: str = "") -> str:
-        return self.request.query.get(name, default)
 
     def account(self, *, least: Scope | None = None) -> Account:
         """Who is signed in; under an access token, one of this scope. Raises Unauthenticated."""
-        account = self.caller.account
-        if account is None:
-            raise Unauthenticated("authentication credentials were not provided")
+        account = super().account()
         if least is not None and self.caller.scope not in (None, least):
             raise NeedsScope(least)
         return account
@@ -114,19 +70,13 @@ class Call:
         except (msgspec.MsgspecError, ValueError) as error:
             raise InvalidArgument(f"invalid request body: {error}") from error
 
-    async def read(self, work: Callable[[Connection], Result]) -> Result:
-        return await self.services.database.read(work)
-
-    async def write(self, work: Callable[[Connection], Result]) -> Result:
-        return await self.services.database.write(work)
-
-    def part(self, size: int = PAGE_SIZE) -> Part:
+    def part(self, size: int = PAGE_SIZE) -> Paging:
         given = self.query("page", "1"), self.query("page_size", str(size))
         if not all(_DIGITS.fullmatch(text) and int(text) > 0 for text in given):
             raise InvalidArgument("page and page_size are numbers from 1")
-        return Part(int(given[0]), min(int(given[1]), PAGE_SIZE_MOST))
+        return Paging(int(given[0]), min(int(given[1]), PAGE_SIZE_MOST))
 
-    def page(self, part: Part, count: int, results: Sequence[Any], **more: Any) -> web.Response:
+    def page(self, part: Paging, count: int, results: Sequence[Any], **more: Any) -> web.Response:
         """Raises NoSuchPage past the end."""
         if part.page > 1 and part.offset >= count:
             raise NoSuchPage
@@ -141,7 +91,7 @@ class Call:
             }
         )
 
-    def _page_url(self, part: Part, number: int) -> str:
+    def _page_url(self, part: Paging, number: int) -> str:
         query = {**self.request.query, "page": str(number), "page_size": str(part.size)}
         base = self.services.base_url(self.request)
         return base + str(self.request.rel_url.with_query(query))
@@ -158,8 +108,7 @@ def nothing(status: int = 204) -> web.Response:
 
 
 def failure(error: SampanError) -> web.Response:
-    status = next((status for kind, status in _STATUS if isinstance(error, kind)), 500)
-    text = f"{error.message} ({error.hint})" if error.hint else error.message
+    status, text = find_status(error)[0], describe_error(error)
     response = answer({"detail": text, "message": text}, status)
     if isinstance(error, TooManyAttempts):
         response.headers["Retry-After"] = str(error.wait_s)

@@ -62,8 +62,7 @@ def _send(call: Call, found: Invited, secret: str) -> dict[str, Any]:
     return _shape(found)
 
 
-async def invite(call: Call) -> web.Response:
-    given = await call.body(_Invitations)
+async def invite(call: Call, given: _Invitations) -> web.Response:
     account = call.account()
     if len(given.invitees) > INVITEES_MOST:
         raise InvalidArgument(f"at most {INVITEES_MOST} invitees at once")
@@ -155,9 +154,9 @@ def _demand_administrator(call: Call) -> None:
         raise Denied("only administrators of the hub may do that")
 
 
-async def set_password(call: Call) -> web.Response:
+async def set_password(call: Call, given: _Password) -> web.Response:
     _demand_administrator(call)
-    given, name = await call.body(_Password), call.text("username")
+    name = call.text("username")
     services = call.services
     hashed = await services.workers.run(
         services.passwords.hash, check_password(given.password, name=name)
@@ -173,8 +172,8 @@ async def turn_codes_off(call: Call) -> web.Response:
     return nothing()
 
 
-async def edit_organisation(call: Call) -> web.Response:
-    given, account = await call.body(_Organisation), call.account()
+async def edit_organisation(call: Call, given: _Organisation) -> web.Response:
+    account = call.account()
 
     def work(connection: Connection, found: Organisation) -> Organisation:
         needed = given.two_factor_required

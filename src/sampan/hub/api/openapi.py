@@ -8,63 +8,31 @@ import re
 from collections.abc import Iterable
 from typing import Any
 
+from msgspec import Struct, inspect
+
 from sampan.hub.api.routes import Endpoint
 
 _HOLE = re.compile(r"\{(\w+)\}")
 _PAGED = ("List ", "Search repositories", "Team members", "The account's")
-_BODIES: dict[str, dict[str, Any]] = {
-    "/v2/users/login": {"username": "string", "password": "string"},
-    "/v2/auth/token": {"identifier": "string", "secret": "string"},
-    "/v2/access-tokens": {"token_label": "string", "scopes": "array", "expires_at": "string"},
-    "/v2/access-tokens/{uuid}": {"token_label": "string", "is_active": "boolean"},
-    "/v2/api_tokens": {"description": "string"},
-    "/v2/repositories": {
-        "namespace": "string",
-        "name": "string",
-        "description": "string",
-        "full_description": "string",
-        "is_private": "boolean",
-    },
-    "/v2/repositories/{namespace}/{repository}": {
-        "description": "string",
-        "full_description": "string",
-        "is_private": "boolean",
-    },
-    "/v2/repositories/{namespace}/{repository}/privacy": {"is_private": "boolean"},
-    "/v2/repositories/{namespace}/{repository}/webhook_pipeline": {
-        "name": "string",
-        "expect_final_callback": "boolean",
-        "webhooks": "objects",
-    },
-    "/v2/repositories/{namespace}/{repository}/autobuild": {
-        "source_url": "string",
-        "build_settings": "objects",
-        "envvars": "object",
-        "poll_interval": "integer",
-    },
-    "/v2/repositories/{namespace}/{repository}/builds": {
-        "source_type": "string",
-        "source_name": "string",
-    },
-    "/v2/orgs/{org_name}/members/{username}": {"role": "string"},
-    "/v2/orgs/{org_name}/groups": {"name": "string", "description": "string"},
-    "/v2/orgs/{org_name}/groups/{group_name}": {"name": "string", "description": "string"},
-    "/v2/orgs/{org_name}/groups/{group_name}/members": {"member": "string"},
-}
-_SAME_BODY = {
-    "/v2/namespaces/{namespace}/repositories": "/v2/repositories",
-    "/v2/namespaces/{namespace}/repositories/{repository}": (
-        "/v2/repositories/{namespace}/{repository}"
-    ),
-}
-_LISTS: dict[str, dict[str, Any]] = {
-    "array": {"type": "array", "items": {"type": "string"}},
-    "objects": {"type": "array", "items": {"type": "object"}},
-}
 _ERROR = {
     "description": "What went wrong",
     "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}},
 }
+
+
+_PLAIN = {inspect.StrType: "string", inspect.IntType: "integer", inspect.BoolType: "boolean"}
+
+
+class _Error(Struct):
+    detail: str
+    message: str
+
+
+class _Page(Struct):
+    count: int
+    next: str | None
+    previous: str | None
+    results: list[dict[str, Any]]
 
 
 def describe(endpoints: Iterable[Endpoint], *, version: str, server: str) -> dict[str, Any]:
@@ -84,8 +52,8 @@ def describe(endpoints: Iterable[Endpoint], *, version: str, server: str) -> dic
                 "basic": {"type": "http", "scheme": "basic"},
             },
             "schemas": {
-                "Error": _object({"detail": "string", "message": "string"}),
-                "Page": _page(),
+                "Error": _make_schema(inspect.type_info(_Error)),
+                "Page": _make_schema(inspect.type_info(_Page)),
             },
         },
     }
@@ -106,9 +74,8 @@ def _operation(endpoint: Endpoint) -> dict[str, Any]:
             _parameter("page", "query", "integer"),
             _parameter("page_size", "query", "integer"),
         ]
-    body = _BODIES.get(_SAME_BODY.get(endpoint.path, endpoint.path))
-    if body and endpoint.method in {"POST", "PUT", "PATCH"}:
-        content = {"application/json": {"schema": _object(body)}}
+    if endpoint.body and endpoint.method != "DELETE":
+        content = {"application/json": {"schema": _make_schema(inspect.type_info(endpoint.body))}}
         operation["requestBody"] = {"required": True, "content": content}
     return operation
 
@@ -131,21 +98,17 @@ def _parameter(name: str, place: str, kind: str = "string") -> dict[str, Any]:
     return {"name": name, "in": place, "required": place == "path", "schema": {"type": kind}}
 
 
-def _object(members: dict[str, str]) -> dict[str, Any]:
-    found: dict[str, Any] = {}
-    for name, kind in members.items():
-        found[name] = _LISTS.get(kind, {"type": kind})
-    return {"type": "object", "properties": found}
-
-
-def _page() -> dict[str, Any]:
-    link = {"type": "string", "nullable": True}
-    return {
-        "type": "object",
-        "properties": {
-            "count": {"type": "integer"},
-            "next": link,
-            "previous": link,
-            "results": {"type": "array", "items": {"type": "object"}},
-        },
-    }
+def _make_schema(kind: inspect.Type) -> dict[str, Any]:
+    """Describe a type in the dialect of OpenAPI 3.0, which `msgspec.json.schema` doesn't write."""
+    if isinstance(kind, inspect.StructType):
+        members = {each.encode_name: _make_schema(each.type) for each in kind.fields}
+        required = [each.encode_name for each in kind.fields if each.required]
+        return {"type": "object", "properties": members} | (
+            {"required": required} if required else {}
+        )
+    if isinstance(kind, inspect.CollectionType):
+        return {"type": "array", "items": _make_schema(kind.item_type)}
+    if isinstance(kind, inspect.UnionType):
+        ways = [_make_schema(each) for each in kind.types if not isinstance(each, inspect.NoneType)]
+        return (ways[0] if len(ways) == 1 else {"oneOf": ways}) | {"nullable": kind.includes_none}
+    return {"type": _PLAIN.get(type(kind), "object")}

@@ -7,7 +7,6 @@ everybody else the members don't exist, though the organisation's profile does.
 import csv
 import io
 from collections.abc import Callable
-from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
@@ -16,12 +15,12 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import organisations, teams, users
+from sampan.hub.accounts.invitations import check_role
 from sampan.hub.accounts.organisations import Organisation
-from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.teams import Team
 from sampan.hub.api import shapes
 from sampan.hub.api.calls import Call, answer, nothing
-from sampan.hub.automation.handover import Answer, change_rights
+from sampan.hub.automation.handover import Answer, change_member
 
 Result = TypeVar("Result")
 
@@ -76,7 +75,7 @@ async def list_members(call: Call) -> web.Response:
         if wanted in f"{each.name} {each.full_name} {each.email}".lower()
         and (not role or each.role.value == role)
     ]
-    rows = [shapes.member(each) for each in chosen[part.offset : part.offset + part.size]]
+    rows = [shapes.member(each) for each in part.cut(chosen)]
     return call.page(part, len(chosen), rows)
 
 
@@ -113,46 +112,33 @@ def read_answer(call: Call) -> Answer:
     return Answer(given)
 
 
-async def set_member(call: Call) -> web.Response:
-    given = await call.body(_RoleBody)
-    try:
-        role = OrgRole(given.role.lower())
-    except ValueError:
-        raise InvalidArgument("role must be owner, editor or member") from None
+async def set_member(call: Call, given: _RoleBody) -> web.Response:
+    role, name = check_role(given.role), call.text("username")
 
     def work(connection: Connection, found: Organisation) -> dict[str, Any]:
-        account = users.get(connection, call.text("username"))
-        change = partial(organisations.set_member, connection, found, account, role)
-        change_rights(
-            connection, change, read_answer(call), namespace_id=found.id, holder=account.name
-        )
+        change_member(connection, found, name, role, read_answer(call))
         members = organisations.list_members(connection, found.id)
-        return shapes.member(next(each for each in members if each.account_id == account.id))
+        return shapes.member(next(each for each in members if each.name == name))
 
     return answer(await change(call, work))
 
 
 async def remove_member(call: Call) -> web.Response:
-    def work(connection: Connection, found: Organisation) -> None:
-        account = users.get(connection, call.text("username"))
-        change = partial(organisations.remove_member, connection, found, account)
-        change_rights(
-            connection, change, read_answer(call), namespace_id=found.id, holder=account.name
-        )
-
-    await change(call, work)
+    name = call.text("username")
+    await change(
+        call, lambda connection, org: change_member(connection, org, name, None, read_answer(call))
+    )
     return nothing()
 
 
 async def list_teams(call: Call) -> web.Response:
     part = call.part()
     found = await _look(call, lambda connection, org: teams.list_teams(connection, org.id))
-    chosen = found[part.offset : part.offset + part.size]
+    chosen = part.cut(found)
     return call.page(part, len(found), list(map(shapes.team, chosen)))
 
 
-async def create_team(call: Call) -> web.Response:
-    given = await call.body(_TeamBody)
+async def create_team(call: Call, given: _TeamBody) -> web.Response:
     made = await change(
         call,
         lambda connection, org: teams.create(
@@ -171,8 +157,7 @@ async def get_team(call: Call) -> web.Response:
     return answer(shapes.team(found))
 
 
-async def edit_team(call: Call) -> web.Response:
-    given = await call.body(_TeamBody)
+async def edit_team(call: Call, given: _TeamBody) -> web.Response:
 
     def work(connection: Connection, org: Organisation) -> Team:
         found = _team(connection, call, org)
@@ -200,13 +185,12 @@ async def list_team_members(call: Call) -> web.Response:
     )
     rows = [
         {"username": name, "full_name": full_name, "email": email}
-        for name, full_name, email in found[part.offset : part.offset + part.size]
+        for name, full_name, email in part.cut(found)
     ]
     return call.page(part, len(found), rows)
 
 
-async def add_team_member(call: Call) -> web.Response:
-    given = await call.body(_MemberBody)
+async def add_team_member(call: Call, given: _MemberBody) -> web.Response:
 
     def work(connection: Connection, org: Organisation) -> None:
         account = users.get(connection, given.member)

@@ -59,8 +59,7 @@ async def list_tokens(call: Call) -> web.Response:
     return call.page(part, count, list(map(shapes.organisation_token, found)), total=count)
 
 
-async def create_token(call: Call) -> web.Response:
-    given = await call.body(_New)
+async def create_token(call: Call, given: _New) -> web.Response:
     expires_ns = moment_ns(given.expires_at or "", "expires_at") or None
     token, value = await change(
         call,
@@ -83,8 +82,7 @@ async def get_token(call: Call) -> web.Response:
     return answer(shapes.organisation_token(found))
 
 
-async def edit_token(call: Call) -> web.Response:
-    given = await call.body(_Change)
+async def edit_token(call: Call, given: _Change) -> web.Response:
     changes: dict[str, Any] = {
         name: getattr(given, name)
         for name in ("label", "description", "is_active")

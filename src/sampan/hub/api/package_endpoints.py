@@ -7,7 +7,6 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, NotFound
-from sampan.hub.accounts.standing import see
 from sampan.hub.api.calls import Call, answer
 from sampan.hub.contents.searching import Inventory, check_nothing, find_images, find_inventory
 from sampan.hub.repositories import tags
@@ -17,9 +16,7 @@ async def list_packages(call: Call) -> web.Response:
     """`?digest=` chooses a platform; the first one otherwise."""
 
     def work(connection: Connection) -> tuple[str, Inventory | None]:
-        found = see(
-            connection, call.caller, call.text("namespace"), call.text("repository")
-        ).repository
+        found = call.see(connection).repository
         tag = tags.get_tag(connection, found.id, found.path, call.text("tag"))
         digests = [each.digest for each in tag.platforms]
         digest = call.query("digest") or next(iter(digests), "")

@@ -11,7 +11,8 @@ from sampan.errors import InvalidArgument
 from sampan.hub.accounts import teams
 from sampan.hub.accounts.standing import Seen, see
 from sampan.hub.api import shapes
-from sampan.hub.api.calls import Call, Part, answer, nothing
+from sampan.hub.api.calls import Call, answer, nothing
+from sampan.hub.exchange import Paging
 from sampan.hub.repositories import attached, catalog, edits, moving, tags
 from sampan.hub.tidying import rules
 
@@ -89,8 +90,7 @@ async def list_repositories(call: Call) -> web.Response:
     return call.page(part, count, rows)
 
 
-async def create_repository(call: Call) -> web.Response:
-    given = await call.body(_NewRepository)
+async def create_repository(call: Call, given: _NewRepository) -> web.Response:
     namespace = call.request.match_info.get("namespace") or given.namespace
     account = call.account()
 
@@ -112,14 +112,10 @@ async def create_repository(call: Call) -> web.Response:
 
 async def get_repository(call: Call) -> web.Response:
     def work(connection: Connection) -> dict[str, object]:
-        return detail(connection, call, _see(connection, call))
+        return detail(connection, call, call.see(connection))
 
     shape = await call.read(work)
     return nothing(200) if call.request.method == "HEAD" else answer(shape)
-
-
-def _see(connection: Connection, call: Call) -> Seen:
-    return see(connection, call.caller, call.text("namespace"), call.text("repository"))
 
 
 def detail(connection: Connection, call: Call, seen: Seen) -> dict[str, object]:
@@ -134,12 +130,11 @@ def detail(connection: Connection, call: Call, seen: Seen) -> dict[str, object]:
     )
 
 
-async def edit_repository(call: Call) -> web.Response:
+async def edit_repository(call: Call, given: _Change) -> web.Response:
     call.account()
-    given = await call.body(_Change)
 
     def work(connection: Connection) -> dict[str, object]:
-        path = call.text("namespace"), call.text("repository")
+        path = call.repository
         if given.name is not None:
             moving.rename(connection, call.caller, *path, to=given.name)
         if given.namespace is not None:
@@ -148,30 +143,27 @@ async def edit_repository(call: Call) -> web.Response:
         edits.edit(
             connection,
             call.caller,
-            call.text("namespace"),
-            call.text("repository"),
+            *call.repository,
             description=given.description,
             full_description=given.full_description,
             is_private=given.is_private,
             plan=call.services.plan,
         )
         if given.immutable is not None:
-            found = _see(connection, call).repository
+            found = call.see(connection).repository
             rules.set_immutable(connection, found.id, given.immutable)
-        return detail(connection, call, _see(connection, call))
+        return detail(connection, call, call.see(connection))
 
     return answer(await call.write(work))
 
 
-async def set_privacy(call: Call) -> web.Response:
+async def set_privacy(call: Call, given: _Privacy) -> web.Response:
     call.account()
-    given = await call.body(_Privacy)
     await call.write(
         lambda connection: edits.edit(
             connection,
             call.caller,
-            call.text("namespace"),
-            call.text("repository"),
+            *call.repository,
             is_private=given.is_private,
             plan=call.services.plan,
         )
@@ -182,9 +174,7 @@ async def set_privacy(call: Call) -> web.Response:
 async def remove_repository(call: Call) -> web.Response:
     call.account()
     uploads = await call.write(
-        lambda connection: edits.remove(
-            connection, call.caller, call.text("namespace"), call.text("repository")
-        )
+        lambda connection: edits.remove(connection, call.caller, *call.repository)
     )
     await call.services.drop_uploads(uploads)
     return answer({}, 202)
@@ -193,9 +183,7 @@ async def remove_repository(call: Call) -> web.Response:
 async def set_star(call: Call) -> web.Response:
     on = call.request.method != "DELETE"
     await call.write(
-        lambda connection: edits.set_star(
-            connection, call.caller, call.text("namespace"), call.text("repository"), on=on
-        )
+        lambda connection: edits.set_star(connection, call.caller, *call.repository, on=on)
     )
     return nothing()
 
@@ -204,7 +192,7 @@ async def list_tags(call: Call) -> web.Response:
     part = call.part()
 
     def work(connection: Connection) -> tuple[list[dict[str, object]], int]:
-        repository = _see(connection, call).repository
+        repository = call.see(connection).repository
         found, count = tags.list_tags(
             connection,
             repository.id,
@@ -224,7 +212,7 @@ async def list_tags(call: Call) -> web.Response:
 
 async def get_tag(call: Call) -> web.Response:
     def work(connection: Connection) -> dict[str, object]:
-        repository = _see(connection, call).repository
+        repository = call.see(connection).repository
         tag = tags.get_tag(connection, repository.id, repository.path, call.text("tag"))
         beside = attached.of_tags(connection, repository.id, [tag])
         return shapes.tag_detail(repository, tag, beside[tag.name])
@@ -240,8 +228,7 @@ async def remove_tag(call: Call) -> web.Response:
         lambda connection: edits.remove_tag(
             connection,
             call.caller,
-            call.text("namespace"),
-            call.text("repository"),
+            *call.repository,
             call.text("tag"),
             plan=call.services.plan,
             disk_is_short=short,
@@ -257,7 +244,7 @@ async def search_repositories(call: Call) -> web.Response:
 
 
 async def _search(
-    call: Call, words: str, shape: Callable[..., dict[str, Any]], part: Part
+    call: Call, words: str, shape: Callable[..., dict[str, Any]], part: Paging
 ) -> tuple[list[dict[str, Any]], int]:
     def work(connection: Connection) -> tuple[list[dict[str, Any]], int]:
         found = catalog.search(connection, call.caller, words, limit=part.size, offset=part.offset)
@@ -274,7 +261,7 @@ async def search_index(call: Call) -> web.Response:
     asked = call.query("n", "25")
     if not (asked.isdecimal() and len(asked) <= 3 and 1 <= int(asked) <= 100):
         raise InvalidArgument("n is a number from 1 to 100")
-    rows, count = await _search(call, call.query("q"), shapes.index_row, Part(1, int(asked)))
+    rows, count = await _search(call, call.query("q"), shapes.index_row, Paging(1, int(asked)))
     return answer(
         {
             "num_results": count,

@@ -30,7 +30,7 @@ from sampan.lib.dataclass import dataclass
 
 log = logging.getLogger(__name__)
 
-Handler = Callable[[Call], Awaitable[web.StreamResponse]]
+Handler = Callable[..., Awaitable[web.StreamResponse]]  # takes a Call, and perhaps `given`
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +43,12 @@ class Endpoint:
     summary: str
     success: int = 200
     open: bool = False
+
+    @property
+    def body(self) -> type | None:
+        """The struct that the request's body is decoded into: the type of the handler's `given`."""
+        shape: type | None = self.handler.__annotations__.get("given")
+        return shape
 
 
 async def unbuilt(call: Call) -> web.StreamResponse:
@@ -69,9 +75,13 @@ def _both(methods: str, tail: str, handler: Handler, summary: str) -> list[Endpo
     ]
 
 
-ACCOUNTS = [
+_RULED = _NAMESPACED + "/{repository}"
+_RETENTION = "/v2/namespaces/{namespace}/retention"
+_ORG_TOKENS = _ORG + "/access-tokens"
+
+ENDPOINTS = [
     Endpoint("POST", "/v2/users/login", account.login, "Log in; returns a token", open=True),
-    Endpoint("POST", "/v2/users/2fa-login", account.codes_login, "The code after it", open=True),
+    Endpoint("POST", "/v2/users/2fa-login", account.codes_login, "Send a 2FA code", open=True),
     Endpoint("POST", "/v2/auth/token", account.auth_token, "Log in; returns a token", open=True),
     Endpoint("POST", "/v2/logout", account.logout, "Forget the token", open=True),
     Endpoint("GET", "/v2/user", account.own_account, "The token's account"),
@@ -84,9 +94,6 @@ ACCOUNTS = [
     Endpoint("DELETE", _TOKENS + "/{uuid}", account.remove_token, "Revoke a token", 204),
     Endpoint("GET", "/v2/api_tokens", account.list_tokens, "List access tokens (old name)"),
     Endpoint("POST", "/v2/api_tokens", account.create_token_old, "Make a token (old name)", 201),
-]
-
-REPOSITORIES = [
     Endpoint("GET", "/v1/search", repository.search_index, "Search, as `docker search` does"),
     Endpoint(
         "GET", "/v2/search/repositories", repository.search_repositories, "Search repositories"
@@ -106,55 +113,33 @@ REPOSITORIES = [
     *_both("GET HEAD", "/tags", repository.list_tags, "List tags"),
     *_both("GET HEAD", "/tags/{tag}", repository.get_tag, "One tag with its platforms"),
     Endpoint("DELETE", _REPOSITORY + "/tags/{tag}", repository.remove_tag, "Remove a tag", 204),
-]
-
-_RULED = _NAMESPACED + "/{repository}"
-_RETENTION = "/v2/namespaces/{namespace}/retention"
-RULES = [
     Endpoint("PATCH", _RULED + "/immutabletags", rule.set_immutable, "Set immutable tags"),
     Endpoint("POST", _RULED + "/immutabletags/verify", rule.verify_immutable, "Tags of a pattern"),
-    Endpoint("GET", _RULED + "/retention", rule.get_retention, "Which tags stay"),
-    Endpoint("PUT", _RULED + "/retention", rule.set_retention, "Set which tags stay"),
+    Endpoint("GET", _RULED + "/retention", rule.get_retention, "Get the retention rule"),
+    Endpoint("PUT", _RULED + "/retention", rule.set_retention, "Set the retention rule"),
     Endpoint("DELETE", _RULED + "/retention", rule.set_retention, "Remove the rule", 204),
-    Endpoint("POST", _RULED + "/retention/preview", rule.preview_retention, "What would go"),
-    Endpoint("GET", _RETENTION, rule.get_namespace_retention, "The rule for all repositories"),
-    Endpoint("PUT", _RETENTION, rule.set_namespace_retention, "Set the rule for all"),
-    Endpoint("DELETE", _RETENTION, rule.set_namespace_retention, "Remove the rule for all", 204),
-]
-
-AUDIT = [
-    Endpoint("GET", "/v2/auditlogs/{account}", audit.list_logs, "Who did what"),
-    Endpoint("GET", "/v2/auditlogs/{account}/actions", audit.list_actions, "What is written down"),
-]
-
-_ORG_TOKENS = _ORG + "/access-tokens"
-ORG_TOKENS = [
+    Endpoint("POST", _RULED + "/retention/preview", rule.preview_retention, "Preview a rule"),
+    Endpoint("GET", _RETENTION, rule.get_namespace_retention, "Get the default rule"),
+    Endpoint("PUT", _RETENTION, rule.set_namespace_retention, "Set the default rule"),
+    Endpoint("DELETE", _RETENTION, rule.set_namespace_retention, "Remove the default rule", 204),
+    Endpoint("GET", "/v2/auditlogs/{account}", audit.list_logs, "Read the audit log"),
+    Endpoint(
+        "GET", "/v2/auditlogs/{account}/actions", audit.list_actions, "Get the logged actions"
+    ),
     Endpoint("GET", _ORG_TOKENS, org_token.list_tokens, "List an organisation's tokens"),
-    Endpoint("POST", _ORG_TOKENS, org_token.create_token, "Make one", 201),
-    Endpoint("GET", _ORG_TOKENS + "/{uuid}", org_token.get_token, "One of them"),
-    Endpoint("PATCH", _ORG_TOKENS + "/{uuid}", org_token.edit_token, "Change or switch it"),
-    Endpoint("DELETE", _ORG_TOKENS + "/{uuid}", org_token.remove_token, "Revoke it", 204),
-]
-
-INVITATIONS = [
+    Endpoint("POST", _ORG_TOKENS, org_token.create_token, "Make an organisation's token", 201),
+    Endpoint("GET", _ORG_TOKENS + "/{uuid}", org_token.get_token, "One access token"),
+    Endpoint("PATCH", _ORG_TOKENS + "/{uuid}", org_token.edit_token, "Change a token"),
+    Endpoint("DELETE", _ORG_TOKENS + "/{uuid}", org_token.remove_token, "Revoke a token", 204),
     Endpoint("POST", "/v2/invites/bulk", invitation.invite, "Invite people", 202),
-    Endpoint("GET", _ORG + "/invites", invitation.list_invitations, "Who hasn't come yet"),
+    Endpoint("GET", _ORG + "/invites", invitation.list_invitations, "Get open invitations"),
     Endpoint("DELETE", "/v2/invites/{id}", invitation.withdraw, "Withdraw an invitation", 204),
-    Endpoint("PATCH", "/v2/invites/{id}/resend", invitation.resend, "Send it again", 204),
-]
-
-HELPING = [
+    Endpoint("PATCH", "/v2/invites/{id}/resend", invitation.resend, "Resend an invitation", 204),
     Endpoint("PUT", "/v2/users/{username}/password", invitation.set_password, "New password", 204),
-    Endpoint("DELETE", "/v2/users/{username}/2fa", invitation.turn_codes_off, "Lost phone", 204),
-    Endpoint("PATCH", _ORG, invitation.edit_organisation, "Whether two-factor codes are needed"),
-]
-
-PACKAGES = [
+    Endpoint("DELETE", "/v2/users/{username}/2fa", invitation.turn_codes_off, "Turn 2FA off", 204),
+    Endpoint("PATCH", _ORG, invitation.edit_organisation, "Require two-factor codes, or don't"),
     Endpoint("GET", "/v2/search/packages", package.search_packages, "Images that have a package"),
-    Endpoint("GET", _REPOSITORY + "/tags/{tag}/packages", package.list_packages, "What is in it"),
-]
-
-ORGANISATIONS = [
+    Endpoint("GET", _REPOSITORY + "/tags/{tag}/packages", package.list_packages, "Get packages"),
     Endpoint("GET", _ORG, organisation.get_organisation, "An organisation's profile"),
     Endpoint("GET", _ORG + "/members", organisation.list_members, "List members"),
     Endpoint("GET", _ORG + "/members/export", organisation.export_members, "Members as CSV"),
@@ -175,18 +160,6 @@ ORGANISATIONS = [
         "Remove from a team",
         204,
     ),
-]
-
-ENDPOINTS = [
-    *ACCOUNTS,
-    *REPOSITORIES,
-    *RULES,
-    *AUDIT,
-    *ORG_TOKENS,
-    *INVITATIONS,
-    *HELPING,
-    *PACKAGES,
-    *ORGANISATIONS,
 ]
 
 UNBUILT = (
@@ -221,7 +194,9 @@ class HubApi:
         try:
             caller = NOBODY if endpoint.open else await caller_of(request, services)
             identify(caller.name, caller.token_id)
-            return await endpoint.handler(Call(request, services, caller))
+            call = Call(request, services, caller)
+            given = [await call.body(endpoint.body)] if endpoint.body else []
+            return await endpoint.handler(call, *given)
         except SampanError as error:
             return failure(error)
         except web.HTTPException:

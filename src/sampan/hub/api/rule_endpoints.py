@@ -6,8 +6,7 @@ import msgspec
 from aiohttp import web
 from sqlalchemy import Connection
 
-from sampan.hub.accounts.permissions import Right
-from sampan.hub.accounts.standing import Repository, demand, see
+from sampan.hub.accounts.standing import see
 from sampan.hub.api.calls import Call, answer, nothing
 from sampan.hub.api.repository_endpoints import detail
 from sampan.hub.tidying import rules, tidier
@@ -23,18 +22,10 @@ class _Pattern(msgspec.Struct, frozen=True):
     regex: str
 
 
-def demanded(connection: Connection, call: Call) -> Repository:
-    """Raises RepositoryNotFound, NotAllowed."""
-    path = call.text("namespace"), call.text("repository")
-    return demand(connection, call.caller, *path, Right.EDIT).repository
-
-
-async def set_immutable(call: Call) -> web.Response:
-    call.account()
-    given = await call.body(_Immutable)
+async def set_immutable(call: Call, given: _Immutable) -> web.Response:
 
     def work(connection: Connection) -> dict[str, object]:
-        found = demanded(connection, call)
+        found = call.demand(connection).repository
         patterns = given.immutable_tags_rules or [rules.EVERY]
         rules.set_immutable(connection, found.id, patterns if given.immutable_tags else [])
         return detail(connection, call, see(connection, call.caller, found.namespace, found.name))
@@ -42,23 +33,20 @@ async def set_immutable(call: Call) -> web.Response:
     return answer(await call.write(work))
 
 
-async def verify_immutable(call: Call) -> web.Response:
+async def verify_immutable(call: Call, given: _Pattern) -> web.Response:
     """Which tags a pattern is for."""
-    call.account()
-    given = await call.body(_Pattern)
     names = await call.read(
         lambda connection: rules.list_fitting(
-            connection, demanded(connection, call).id, [given.regex]
+            connection, call.demand(connection).repository.id, [given.regex]
         )
     )
     return answer({"tags": names})
 
 
 async def get_retention(call: Call) -> web.Response:
-    call.account()
 
     def work(connection: Connection) -> dict[str, Any]:
-        found = demanded(connection, call)
+        found = call.demand(connection).repository
         own = rules.retention_of(connection, found.id)
         inherited = rules.namespace_retention(connection, found.namespace)
         return {
@@ -69,22 +57,22 @@ async def get_retention(call: Call) -> web.Response:
     return answer(await call.read(work))
 
 
-async def set_retention(call: Call) -> web.Response:
+async def set_retention(call: Call, given: Retention) -> web.Response:
     """PUT a rule; DELETE: the namespace's counts again."""
-    call.account()
-    rule = None if call.request.method == "DELETE" else await call.body(Retention)
+    rule = None if call.request.method == "DELETE" else given
     await call.write(
-        lambda connection: rules.set_retention(connection, demanded(connection, call).id, rule)
+        lambda connection: rules.set_retention(
+            connection, call.demand(connection).repository.id, rule
+        )
     )
     return answer({"retention": rule}) if rule else nothing()
 
 
-async def preview_retention(call: Call) -> web.Response:
+async def preview_retention(call: Call, given: Retention) -> web.Response:
     """What a rule would do now; nothing is changed."""
-    call.account()
-    rule = check(await call.body(Retention))
+    rule = check(given)
     found = await call.read(
-        lambda connection: tidier.preview(connection, demanded(connection, call).id, rule)
+        lambda connection: tidier.preview(connection, call.demand(connection).repository.id, rule)
     )
     kept = [{"name": each.tag.name, "kept_by": each.kept_by} for each in found if each.kept_by]
     return answer({"removed": [each.tag.name for each in found if not each.kept_by], "kept": kept})
@@ -101,10 +89,10 @@ async def get_namespace_retention(call: Call) -> web.Response:
     return answer({"retention": await call.read(work)})
 
 
-async def set_namespace_retention(call: Call) -> web.Response:
+async def set_namespace_retention(call: Call, given: Retention) -> web.Response:
     call.account()
     name = call.text("namespace")
-    rule = None if call.request.method == "DELETE" else await call.body(Retention)
+    rule = None if call.request.method == "DELETE" else given
 
     def work(connection: Connection) -> None:
         rules.check_governs(connection, call.caller, name)

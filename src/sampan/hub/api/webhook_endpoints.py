@@ -10,8 +10,6 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
-from sampan.hub.accounts.permissions import Right
-from sampan.hub.accounts.standing import Seen, demand
 from sampan.hub.api.calls import Call, answer, nothing
 from sampan.hub.api.routes import Endpoint
 from sampan.hub.api.shapes import time_text
@@ -37,16 +35,8 @@ class _Pipeline(msgspec.Struct, frozen=True):
     webhooks: list[_Target] = []
 
 
-def demanded(connection: Connection, call: Call) -> Seen:
-    """Raises Unauthenticated, RepositoryNotFound, NotAllowed."""
-    call.account()
-    return demand(
-        connection, call.caller, call.text("namespace"), call.text("repository"), Right.EDIT
-    )
-
-
 def _found(connection: Connection, call: Call) -> Webhook:
-    seen = demanded(connection, call)
+    seen = call.demand(connection)
     return hooks.get_by_name(connection, seen.repository.id, call.request.match_info["name"])
 
 
@@ -113,20 +103,19 @@ class WebhookEndpoints:
         part = call.part()
 
         def work(connection: Connection) -> list[Webhook]:
-            return hooks.list_webhooks(connection, demanded(connection, call).repository.id)
+            return hooks.list_webhooks(connection, call.demand(connection).repository.id)
 
         found = await call.read(work)
-        chosen = found[part.offset : part.offset + part.size]
+        chosen = part.cut(found)
         return call.page(part, len(found), [pipeline_shape(each) for each in chosen])
 
-    async def create(self, call: Call) -> web.Response:
-        given = await call.body(_Pipeline)
+    async def create(self, call: Call, given: _Pipeline) -> web.Response:
         if len(given.webhooks) != 1:
             raise InvalidArgument("a webhook pipeline has exactly one webhook here")
         target = given.webhooks[0]
 
         def work(connection: Connection) -> tuple[Webhook, str]:
-            seen = demanded(connection, call)
+            seen = call.demand(connection)
             return hooks.create(
                 connection,
                 seen.repository.id,

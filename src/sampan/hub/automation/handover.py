@@ -11,10 +11,13 @@ Functions take the Connection of a transaction that the caller runs.
 import logging
 from collections.abc import Callable, Sequence
 from enum import StrEnum
+from functools import partial
 
 from sqlalchemy import Connection, literal, null, select, union_all, update
 
 from sampan.errors import Conflict
+from sampan.hub.accounts import organisations, users
+from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.schema import accounts, organisation_members, organisation_tokens
 from sampan.hub.audit.entries import note_repository
@@ -178,3 +181,18 @@ def hand_over(connection: Connection, what: Automated, holder: str) -> None:
         connection.execute(update(webhooks).where(mine).values(creator=holder))
     said = {"what": what.title, "who": what.holder, "to": holder}
     note_repository(connection, what.repository_id, "repo.taken", **said)
+
+
+def change_member(
+    connection: Connection,
+    organisation: Organisation,
+    name: str,
+    role: OrgRole | None,
+    answer: Answer,
+) -> list[Automated]:
+    """Give an account a role in the organisation, or with None remove it; see `change_rights`."""
+    account = users.get(connection, name)
+    change = partial(organisations.remove_member, connection, organisation, account)
+    if role is not None:
+        change = partial(organisations.set_member, connection, organisation, account, role)
+    return change_rights(connection, change, answer, namespace_id=organisation.id, holder=name)

@@ -20,11 +20,11 @@ from sampan.hub.accounts.standing import (
     Repository,
     RepositoryNotFound,
     Seen,
-    repository_of,
     repository_query,
     standing,
 )
 from sampan.hub.accounts.users import Caller
+from sampan.hub.db.rows import make_record
 from sampan.hub.db.schema import ORGANISATION, repositories
 
 
@@ -59,7 +59,7 @@ def get_actor(connection: Connection, who: str, repository_id: int) -> tuple[Cal
     row = connection.execute(repository_query().where(repositories.c.id == repository_id)).first()
     if row is None:
         raise RepositoryNotFound(str(repository_id))
-    repository = repository_of(row)
+    repository = make_record(Repository, row)
     if who == repository.namespace and (owner := find_itself(connection, who)):
         return owner, repository
     caller = Caller(users.find(connection, who))

@@ -27,24 +27,13 @@ from sqlalchemy import (
 )
 
 from sampan.hub.db.migrations import Part
-from sampan.hub.db.schema import DIGEST_LENGTH, Identifier, metadata
-
-
-def _repository(parent: str = "repositories.id", *, primary_key: bool = False) -> Column[int]:
-    return Column(
-        "repository_id",
-        Identifier,
-        ForeignKey(parent, ondelete="CASCADE"),
-        primary_key=primary_key,
-        nullable=False,
-    )
-
+from sampan.hub.db.schema import DIGEST_LENGTH, Identifier, make_reference, metadata
 
 webhooks = Table(
     "webhooks",
     metadata,
     Column("id", Identifier, primary_key=True),
-    _repository(),
+    make_reference("repository_id", "repositories.id"),
     Column("name", String(100), nullable=False),
     Column("url", Text, nullable=False),
     Column("secret", Text, nullable=False),  # sealed
@@ -59,7 +48,7 @@ webhook_deliveries = Table(
     "webhook_deliveries",
     metadata,
     Column("id", String(36), primary_key=True),
-    Column("webhook_id", Identifier, ForeignKey("webhooks.id", ondelete="CASCADE"), nullable=False),
+    make_reference("webhook_id", "webhooks.id"),
     Column("event", String(16), nullable=False),
     Column("tag", String(128), nullable=False),
     Column("payload", Text, nullable=False),
@@ -93,7 +82,7 @@ webhook_attempts = Table(
 build_sources = Table(
     "build_sources",
     metadata,
-    _repository(primary_key=True),
+    make_reference("repository_id", "repositories.id", primary_key=True),
     Column("url", Text, nullable=False),
     Column("trigger_id", String(36), nullable=False, unique=True),
     Column("trigger_secret", Text, nullable=False),  # sealed
@@ -111,7 +100,7 @@ build_rules = Table(
     "build_rules",
     metadata,
     Column("id", Identifier, primary_key=True),
-    _repository("build_sources.repository_id"),
+    make_reference("repository_id", "build_sources.repository_id"),
     Column("position", Integer, nullable=False),
     Column("source_type", String(8), nullable=False),
     Column("source", String(255), nullable=False),
@@ -126,7 +115,7 @@ build_rules = Table(
 build_source_refs = Table(
     "build_source_refs",
     metadata,
-    _repository("build_sources.repository_id", primary_key=True),
+    make_reference("repository_id", "build_sources.repository_id", primary_key=True),
     Column("ref", String(255), primary_key=True),
     Column("commit", String(64), nullable=False),
 )
@@ -135,7 +124,7 @@ builds = Table(
     "builds",
     metadata,
     Column("id", Identifier, primary_key=True),
-    _repository(),
+    make_reference("repository_id", "repositories.id"),
     Column("trigger", String(16), nullable=False),
     Column("requested_by", String(255), nullable=False, server_default=""),
     Column("source_type", String(8), nullable=False),

@@ -17,13 +17,13 @@ import ssl
 import time
 from collections.abc import Mapping
 from typing import Any
-from urllib.parse import quote, urlencode
+from urllib.parse import quote, urlencode, urlsplit
 
+import aiohttp
 import jwt
 import msgspec
 
-from sampan.errors import InvalidArgument
-from sampan.hub.company.asking import NotSignedIn, ProviderFailed, ask_json
+from sampan.errors import InvalidArgument, Unauthenticated, Unavailable
 from sampan.hub.company.people import SUBJECT_MOST, Person
 from sampan.hub.company.settings import Oidc
 from sampan.lib.dataclass import dataclass
@@ -37,6 +37,62 @@ _FAREWELL = "http://schemas.openid.net/event/backchannel-logout"
 ALGORITHMS = frozenset(
     {"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"}
 )
+LIMIT_S = 10.0
+_OUR_FAULT = frozenset({"invalid_client", "unauthorized_client"})  # RFC 6749 5.2: not the person's
+ANSWER_MOST = 1 << 20
+
+
+class ProviderFailed(Unavailable):
+    def __init__(self, reason: object) -> None:
+        super().__init__(f"the company's sign-in page can't be used: {reason}")
+
+
+class NotSignedIn(Unauthenticated):
+    def __init__(self, reason: object) -> None:
+        super().__init__(f"the company's sign-in didn't work: {reason}")
+
+
+async def _ask_json(
+    tls: ssl.SSLContext,
+    method: str,
+    url: str,
+    *,
+    headers: Mapping[str, str] | None = None,
+    form: Mapping[str, str] | None = None,
+) -> dict[str, Any]:
+    """Return the JSON object that the provider answers.
+
+    Raises NotSignedIn for what it refuses, ProviderFailed.
+    """
+    try:
+        async with (
+            aiohttp.ClientSession(
+                timeout=aiohttp.ClientTimeout(total=LIMIT_S), trust_env=True
+            ) as session,
+            session.request(
+                method,
+                url,
+                headers={"Accept": "application/json", **(headers or {})},
+                data=form,
+                ssl=tls,
+                allow_redirects=method == "GET",
+            ) as answer,
+        ):
+            body = await answer.content.read(ANSWER_MOST)
+            while not answer.content.at_eof() and len(body) < ANSWER_MOST:
+                body += await answer.content.read(ANSWER_MOST)
+            status = answer.status
+    except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
+        raise ProviderFailed(str(error) or "no answer in time") from error
+    try:
+        found = msgspec.json.decode(body, type=dict[str, Any])
+    except msgspec.MsgspecError as error:
+        raise ProviderFailed(f"{urlsplit(url).path} answered {status}, not JSON") from error
+    if status >= 400:
+        reason = found.get("error_description") or found.get("error") or status
+        is_away = status >= 500 or status == 429 or found.get("error") in _OUR_FAULT
+        raise (ProviderFailed if is_away else NotSignedIn)(reason)
+    return found
 
 
 class Journey(msgspec.Struct, frozen=True):
@@ -173,7 +229,7 @@ class Provider:
         """Add what the ID token doesn't tell."""
         if known.userinfo_endpoint and tokens.access_token and not self._is_enough(claims):
             headers = {"Authorization": f"Bearer {tokens.access_token}"}
-            more = await self._ask("GET", known.userinfo_endpoint, headers=headers)
+            more = await _ask_json(self._tls, "GET", known.userinfo_endpoint, headers=headers)
             if not more.get("sub") or more["sub"] != claims.get("sub", more["sub"]):  # Core 5.3.2
                 raise NotSignedIn("the provider told of somebody else")
             claims = {**more, **claims}
@@ -203,7 +259,7 @@ class Provider:
         if kept.metadata is None or time.monotonic() >= kept.until_s:
             url = issuer.rstrip("/") + "/.well-known/openid-configuration"
             try:
-                found = msgspec.convert(await self._ask("GET", url), _Metadata)
+                found = msgspec.convert(await _ask_json(self._tls, "GET", url), _Metadata)
             except msgspec.ValidationError as error:
                 raise ProviderFailed(f"{url}: {error}") from error
             if found.issuer.rstrip("/") != issuer.rstrip("/"):
@@ -213,7 +269,7 @@ class Provider:
 
     async def _redeem(self, known: _Metadata, form: dict[str, str]) -> _Tokens:
         headers = self._authenticate(known, form)
-        found = await self._ask("POST", known.token_endpoint, headers=headers, form=form)
+        found = await _ask_json(self._tls, "POST", known.token_endpoint, headers=headers, form=form)
         try:
             return msgspec.convert(found, _Tokens)
         except msgspec.ValidationError as error:
@@ -266,19 +322,9 @@ class Provider:
             if time.monotonic() - kept.keys_s < KEYS_AGAIN_S:
                 break
             kept.keys_s = time.monotonic()
-            found = (await self._ask("GET", known.jwks_uri)).get("keys") or []
+            found = (await _ask_json(self._tls, "GET", known.jwks_uri)).get("keys") or []
             kept.keys = tuple(key for key in found if key.get("use", "sig") == "sig")
         raise NotSignedIn("its signature is by a key that the provider doesn't publish")
-
-    async def _ask(
-        self,
-        method: str,
-        url: str,
-        *,
-        headers: Mapping[str, str] | None = None,
-        form: Mapping[str, str] | None = None,
-    ) -> dict[str, Any]:
-        return await ask_json(method, url, self._tls, headers=headers or {}, form=form)
 
     def _is_enough(self, claims: Mapping[str, Any]) -> bool:
         """Whether the ID token alone tells all that we want to know."""

@@ -23,8 +23,7 @@ from sampan.hub.accounts.login_tables import outside_logins
 from sampan.hub.accounts.users import Account, now_ns
 from sampan.hub.automation.sealing import Sealer
 from sampan.hub.company import people
-from sampan.hub.company.asking import NotSignedIn
-from sampan.hub.company.oidc import Provider
+from sampan.hub.company.oidc import NotSignedIn, Provider
 from sampan.hub.company.people import Person, Rules
 from sampan.hub.db.engine import Database
 from sampan.lib.dataclass import dataclass

@@ -10,20 +10,23 @@ import logging
 import time
 from collections.abc import Mapping, Sequence
 from functools import partial
+from pathlib import Path
 from typing import BinaryIO
 
 import msgspec
 from sqlalchemy import Connection, delete, insert, select
 
-from sampan.errors import SampanError, Unavailable
+from sampan.errors import InvalidArgument, SampanError, Unavailable
 from sampan.hub.contents.layers import SIZE_BYTES, Contents, TooMuch
 from sampan.hub.contents.schema import NAME_MOST, packages, scans
+from sampan.hub.contents.searching import FaultFinder
 from sampan.hub.db.engine import Database
 from sampan.hub.db.schema import manifests
 from sampan.hub.storage.driver import StorageDriver
 from sampan.lib.log import fields
 from sampan.lib.readerprocess import run_reader
 from sampan.lib.tarstream import CHUNK
+from sampan.lib.tasks import repeat
 from sampan.lib.workers import Workers
 from sampan.oci.packages.package import Package
 
@@ -36,6 +39,8 @@ _CONFIGS = (
     "application/vnd.oci.image.config.v1+json",
     "application/vnd.docker.container.image.v1+json",
 )
+SCAN_EVERY_S = 30.0
+REPORTS_EVERY_S = 600.0
 
 
 class _Layer(msgspec.Struct, frozen=True):
@@ -158,3 +163,38 @@ def _row(digest: str, number: int, package: Package) -> dict[str, object]:
 
 def _list_texts(package: Package) -> tuple[str, ...]:
     return package.name, package.version, package.origin, package.origin_version
+
+
+class Watch:
+    """Has threads of its own: reading an image takes seconds."""
+
+    def __init__(
+        self, database: Database, storage: StorageDriver, *, known_faults: str, root: Path
+    ) -> None:
+        self._workers = Workers(2)
+        self._scanner = Scanner(database, storage, self._workers)
+        self._refresh = None
+        self.faults: FaultFinder | None = None
+        if known_faults:
+            if not Path(known_faults).exists():
+                raise InvalidArgument(f"--known-faults: {known_faults} isn't there")
+            from sampan.hub.contents.faults import KnownFaults  # half a second of imports
+
+            faults = KnownFaults(Path(known_faults), root)
+            self.faults, self._refresh = faults, faults.refresh
+
+    async def scan(self) -> None:
+        await repeat(
+            self._scanner.scan_new,
+            every_s=SCAN_EVERY_S,
+            first_after_s=SCAN_EVERY_S / 10,
+            complaint="images not looked into",
+        )
+
+    async def read_reports(self) -> None:
+        if self._refresh is not None:
+            await repeat(
+                partial(self._workers.run, self._refresh),
+                every_s=REPORTS_EVERY_S,
+                complaint="known faults not read",
+            )

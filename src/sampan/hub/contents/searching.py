@@ -3,11 +3,12 @@
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from sqlalchemy import ColumnElement, Connection, Subquery, and_, func, or_, select, union_all
+from sqlalchemy import ColumnElement, Connection, Subquery, and_, or_, select, union_all
 
 from sampan.hub.accounts.standing import visible
 from sampan.hub.accounts.users import Caller
 from sampan.hub.contents.schema import packages, scans
+from sampan.hub.db.rows import count_rows
 from sampan.hub.db.schema import (
     MANIFEST,
     manifest_references,
@@ -148,7 +149,7 @@ def find_images(
         )
         .where(wanted, visible(caller), ~repositories.c.is_pending)
     )
-    count = connection.execute(select(func.count()).select_from(query.subquery())).scalar_one()
+    count = count_rows(connection, query)
     order = (namespaces.c.name, repositories.c.name, leads.c.pushed_ns.desc(), leads.c.tag)
     rows = connection.execute(
         query.order_by(*order, packages.c.digest, packages.c.number).limit(limit).offset(offset)

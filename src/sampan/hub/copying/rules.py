@@ -20,6 +20,7 @@ from sampan.errors import AlreadyExists, InvalidArgument, NotFound
 from sampan.hub.accounts.schema import accounts
 from sampan.hub.copying.names import Place, check_pair, parse_place
 from sampan.hub.copying.schema import copies
+from sampan.hub.db.rows import make_record
 from sampan.hub.db.schema import namespaces
 from sampan.hub.tidying.retention import check_patterns
 from sampan.lib.dataclass import dataclass
@@ -155,9 +156,7 @@ def claim_due(connection: Connection) -> Rule | None:
     taken = connection.execute(
         update(copies)
         .where(copies.c.id == row.id, due)
-        .values(
-            claimed_ns=now, begun_ns=now, log=""
-        )  # still due: a hub that dies leaves it to others
+        .values(claimed_ns=now, begun_ns=now, log="")  # still due, in case this hub dies
     )
     return _rule(row) if taken.rowcount else None
 
@@ -202,23 +201,13 @@ def find_administrator(connection: Connection) -> str:
 
 
 def _rule(row: Row[tuple[object, ...]]) -> Rule:
-    return Rule(
-        id=row.id,
-        name=row.name,
+    return make_record(
+        Rule,
+        row,
         source=parse_place(row.source),
         target=parse_place(row.target),
         source_text=row.source,
         target_text=row.target,
         tags=tuple(row.tags.splitlines()),
-        every_s=row.every_s,
-        at_push=row.at_push,
-        username=row.username,
-        secret=row.secret,
-        creator=row.creator,
         is_running=row.claimed_ns is not None and row.claimed_ns > time.time_ns() - CLAIM_NS,
-        begun_ns=row.begun_ns,
-        ended_ns=row.ended_ns,
-        copied=row.copied,
-        problem=row.problem,
-        log=row.log,
     )

@@ -3,19 +3,28 @@
 Advisory ones of a connection of their own: whoever is killed has lost them with it.
 """
 
+import asyncio
+import fcntl
 import logging
-from collections.abc import Iterator
-from contextlib import contextmanager
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
 
 from sqlalchemy import Connection
 from sqlalchemy.exc import DBAPIError
 
 from sampan.hub.db.engine import Database
 from sampan.lib.log import fields
+from sampan.lib.tasks import TaskGroup, tasks_beside
+from sampan.lib.workers import Workers
 
 log = logging.getLogger(__name__)
 
 SWEEP, JOBS = 0x73616D0001, 0x73616D0002  # what they are for; never changed
+
+
+LOOK_EVERY_S = 3.0
 
 
 @contextmanager
@@ -61,3 +70,37 @@ class Turn:
         connection, self._connection = self._connection, None
         if connection is not None:
             connection.close()
+
+
+async def take_turns(turn: Turn, workers: Workers, start: Callable[[TaskGroup], None]) -> None:
+    """Until cancelled. `start` begins the jobs in a group that ends when the turn is lost."""
+    try:
+        while True:
+            if await workers.run(turn.take):
+                log.info("this hub does the jobs")
+                async with tasks_beside() as tasks:
+                    start(tasks)
+                    while await workers.run(turn.is_held):  # noqa: ASYNC110 - nobody tells
+                        await asyncio.sleep(LOOK_EVERY_S)
+                turn.release()
+            await asyncio.sleep(LOOK_EVERY_S)
+    finally:
+        turn.release()
+
+
+class SweepLock:
+    """Blocks the thread. Each holder opens the file anew, so threads exclude each other too."""
+
+    def __init__(self, path: Path, database: Database | None = None) -> None:
+        self._path = path
+        self._database = None if database is None or database.is_sqlite else database
+
+    @contextmanager
+    def hold(self) -> Iterator[None]:
+        descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            with hold(self._database, SWEEP) if self._database else nullcontext():
+                yield
+        finally:
+            os.close(descriptor)

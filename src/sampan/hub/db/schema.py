@@ -54,13 +54,12 @@ def _sorted(length: int) -> TypeEngine[str]:
     return String(length).with_variant(String(length, collation="C"), "postgresql")
 
 
-def _repository() -> Column[int]:
-    return Column(
-        "repository_id",
-        Identifier,
-        ForeignKey("repositories.id", ondelete="CASCADE"),
-        primary_key=True,
-    )
+def make_reference(
+    name: str, target: str, *, primary_key: bool = False, nullable: bool = False
+) -> Column[int]:
+    """Make a foreign key column whose rows are deleted with the row that they refer to."""
+    key = ForeignKey(target, ondelete="CASCADE")
+    return Column(name, Identifier, key, primary_key=primary_key, nullable=nullable)
 
 
 def _digest(name: str = "digest", *, primary_key: bool = False) -> Column[str]:
@@ -105,14 +104,9 @@ repositories = Table(
 former_names = Table(
     "former_names",
     metadata,
-    Column("namespace_id", Identifier, ForeignKey("namespaces.id", ondelete="CASCADE")),
+    make_reference("namespace_id", "namespaces.id"),
     Column("name", _sorted(255), nullable=False),
-    Column(
-        "repository_id",
-        Identifier,
-        ForeignKey("repositories.id", ondelete="CASCADE"),
-        nullable=False,
-    ),
+    make_reference("repository_id", "repositories.id"),
     PrimaryKeyConstraint("namespace_id", "name"),
     Index("former_names_by_repository", "repository_id"),
 )
@@ -130,7 +124,7 @@ blobs = Table(
 repository_blobs = Table(
     "repository_blobs",
     metadata,
-    _repository(),
+    make_reference("repository_id", "repositories.id", primary_key=True),
     Column("digest", String(DIGEST_LENGTH), ForeignKey("blobs.digest"), primary_key=True),
     Column("touched_ns", BigInteger, nullable=False),
     _is_released(),
@@ -140,7 +134,7 @@ repository_blobs = Table(
 manifests = Table(
     "manifests",
     metadata,
-    _repository(),
+    make_reference("repository_id", "repositories.id", primary_key=True),
     _digest(primary_key=True),
     Column("media_type", String(255), nullable=False),
     Column("size", BigInteger, nullable=False),  # of the manifest itself
@@ -162,7 +156,7 @@ manifests = Table(
 manifest_references = Table(
     "manifest_references",
     metadata,
-    _repository(),
+    make_reference("repository_id", "repositories.id", primary_key=True),
     _digest("manifest_digest", primary_key=True),
     Column("kind", String(16), primary_key=True),  # BLOB or MANIFEST
     _digest("target_digest", primary_key=True),
@@ -177,7 +171,7 @@ manifest_references = Table(
 tags = Table(
     "tags",
     metadata,
-    _repository(),
+    make_reference("repository_id", "repositories.id", primary_key=True),
     Column("name", _sorted(128), primary_key=True),
     _digest(),
     Column("pusher", String(255)),
@@ -193,12 +187,7 @@ uploads = Table(
     "uploads",
     metadata,
     Column("id", String(64), primary_key=True),
-    Column(
-        "repository_id",
-        Identifier,
-        ForeignKey("repositories.id", ondelete="CASCADE"),
-        nullable=False,
-    ),
+    make_reference("repository_id", "repositories.id"),
     Column("started_ns", BigInteger, nullable=False),
     Index("uploads_by_repository", "repository_id"),
 )
@@ -207,12 +196,7 @@ push_events = Table(
     "push_events",
     metadata,
     Column("id", Identifier, primary_key=True),  # ascends: who consumes remembers or deletes
-    Column(
-        "repository_id",
-        Identifier,
-        ForeignKey("repositories.id", ondelete="CASCADE"),
-        nullable=False,
-    ),
+    make_reference("repository_id", "repositories.id"),
     Column("tag", String(128), nullable=False),
     _digest(),
     Column("media_type", String(255), nullable=False),

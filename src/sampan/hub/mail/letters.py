@@ -2,8 +2,7 @@
 
 from typing import Protocol
 
-from sampan.hub.accounts.hourly import Hourly
-from sampan.hub.accounts.throttle import TooManyAttempts, place_of
+from sampan.hub.accounts.throttle import Hourly, TooManyAttempts, place_of
 from sampan.hub.accounts.users import Account
 from sampan.lib.dataclass import dataclass
 

@@ -3,18 +3,18 @@
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from sqlalchemy import ColumnElement, Connection, Select, func, or_, select
+from sqlalchemy import ColumnElement, Connection, func, or_, select
 
 from sampan.hub.accounts.schema import stars
 from sampan.hub.accounts.standing import (
     Repository,
     involved,
-    repository_of,
     repository_query,
     visible,
 )
 from sampan.hub.accounts.users import Caller
 from sampan.hub.automation.schema import build_sources
+from sampan.hub.db.rows import list_page
 from sampan.hub.db.schema import blobs, namespaces, repositories, repository_blobs
 from sampan.lib.dataclass import dataclass
 
@@ -38,13 +38,6 @@ class Found:
     count: int
 
 
-@dataclass(frozen=True, slots=True)
-class _Slice:
-    ordering: str
-    limit: int
-    offset: int
-
-
 def in_namespace(
     connection: Connection,
     caller: Caller,
@@ -58,7 +51,7 @@ def in_namespace(
     wanted = namespaces.c.name == namespace
     if name:
         wanted &= _NAME.contains(name, autoescape=True)
-    return _page(connection, caller, wanted, _Slice(ordering, limit, offset))
+    return _page(connection, caller, wanted, ordering, (limit, offset))
 
 
 def search(
@@ -78,7 +71,7 @@ def search(
             full.contains(word, autoescape=True),
             func.lower(repositories.c.description).contains(word, autoescape=True),
         )
-    return _page(connection, caller, wanted, _Slice(ordering, limit, offset))
+    return _page(connection, caller, wanted, ordering, (limit, offset))
 
 
 def of_account(
@@ -97,29 +90,27 @@ def of_account(
     if words:
         full = namespaces.c.name + "/" + _NAME
         wanted &= full.contains(words.lower(), autoescape=True)
-    return _page(connection, caller, wanted, _Slice(ordering, limit, offset))
+    return _page(connection, caller, wanted, ordering, (limit, offset))
 
 
 def starred(connection: Connection, caller: Caller, *, limit: int = PAGE) -> Found:
     if caller.id is None:
         return Found((), 0)
     mine = select(stars.c.repository_id).where(stars.c.account_id == caller.id)
-    return _page(connection, caller, repositories.c.id.in_(mine), _Slice("updated", limit, 0))
+    return _page(connection, caller, repositories.c.id.in_(mine), "updated", (limit, 0))
 
 
 def _page(
     connection: Connection,
     caller: Caller,
     wanted: ColumnElement[bool],
-    part: _Slice,
+    ordering: str,
+    part: tuple[int, int],
 ) -> Found:
-    base: Select[Any] = repository_query().where(wanted, visible(caller))
-    count = connection.execute(
-        select(func.count()).select_from(base.with_only_columns(repositories.c.id).subquery())
-    ).scalar_one()
-    order = (*ORDERINGS.get(part.ordering, ORDERINGS["updated"]), repositories.c.id)
-    rows = connection.execute(base.order_by(*order).limit(part.limit).offset(part.offset))
-    return Found([repository_of(row) for row in rows], count)
+    """Return the `part` (limit, offset) of the wanted repositories that the caller may read."""
+    order = (*ORDERINGS.get(ordering, ORDERINGS["updated"]), repositories.c.id)
+    query = repository_query().where(wanted, visible(caller)).order_by(*order)
+    return Found(*list_page(connection, Repository, query, *part))
 
 
 def automated(connection: Connection, found: Iterable[Repository]) -> frozenset[int]:
@@ -144,11 +135,5 @@ def stored_bytes(connection: Connection, found: Iterable[Repository]) -> dict[in
 def has_starred(connection: Connection, caller: Caller, repository_id: int) -> bool:
     if caller.id is None:
         return False
-    return (
-        connection.execute(
-            select(stars.c.account_id).where(
-                stars.c.account_id == caller.id, stars.c.repository_id == repository_id
-            )
-        ).first()
-        is not None
-    )
+    mine = (stars.c.account_id == caller.id) & (stars.c.repository_id == repository_id)
+    return connection.execute(select(stars.c.account_id).where(mine)).first() is not None

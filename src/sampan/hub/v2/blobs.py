@@ -22,6 +22,7 @@ from sqlalchemy import Connection, delete, exists, select, update
 from sampan.errors import Unavailable
 from sampan.hub.accounts.plans import StorageFull
 from sampan.hub.db.engine import Database
+from sampan.hub.db.locks import SweepLock
 from sampan.hub.db.schema import (
     ARRIVING,
     BLOB,
@@ -36,7 +37,6 @@ from sampan.hub.db.schema import repositories as repository_rows
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import repositories
 from sampan.hub.v2.errors import BlobUnknown, NameUnknown, NotOffered
-from sampan.hub.v2.sweeplock import SweepLock
 from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import Workers
 

@@ -47,22 +47,20 @@ from sqlalchemy import (
 )
 
 from sampan.hub.db.engine import Database
+from sampan.hub.db.locks import SweepLock
 from sampan.hub.db.schema import (
     ARRIVING,
-    BLOB,
     DELETING,
     LIVE,
     blobs,
-    manifest_references,
     manifests,
     repositories,
     repository_blobs,
     uploads,
 )
 from sampan.hub.storage.driver import StorageDriver, StoredBlob
-from sampan.hub.v2.releases import is_unkept
+from sampan.hub.v2.releases import is_referenced, is_unkept
 from sampan.hub.v2.repositories import insert_or_ignore
-from sampan.hub.v2.sweeplock import SweepLock
 from sampan.lib.dataclass import asdict, dataclass
 from sampan.lib.log import fields
 
@@ -269,12 +267,7 @@ def _is_unlinked(cut: int) -> ColumnElement[bool]:
 
 
 def _is_unneeded(cut: int) -> ColumnElement[bool]:
-    needed = exists().where(
-        manifest_references.c.repository_id == repository_blobs.c.repository_id,
-        manifest_references.c.target_digest == repository_blobs.c.digest,
-        manifest_references.c.kind == BLOB,
-    )
-    return and_(repository_blobs.c.touched_ns < cut, ~needed)
+    return (repository_blobs.c.touched_ns < cut) & ~is_referenced()
 
 
 def _drop_pending(connection: Connection, cut: int) -> None:

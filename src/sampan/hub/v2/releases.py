@@ -12,7 +12,7 @@ Without a quota nothing is marked: removed tags leave their manifests for `untag
 import time
 from collections.abc import Sequence
 
-from sqlalchemy import ColumnElement, Connection, Select, exists, select, update
+from sqlalchemy import ColumnElement, Connection, Exists, Select, exists, select, update
 
 from sampan.hub.db.schema import (
     BLOB,
@@ -48,24 +48,26 @@ def let_go(connection: Connection, repository_id: int, digests: Sequence[str]) -
 
 def release_unneeded(connection: Connection, repository_id: int) -> None:
     """Of a push that ended early: blobs that no manifest of the repository needs."""
-    needed = exists().where(
+
+    connection.execute(
+        update(repository_blobs)
+        .where(repository_blobs.c.repository_id == repository_id, ~is_referenced())
+        .values(is_released=True)
+    )
+
+
+def is_referenced() -> Exists:
+    """Return a condition on `repository_blobs`: a manifest of the repository refers to the blob."""
+    return exists().where(
         manifest_references.c.repository_id == repository_blobs.c.repository_id,
         manifest_references.c.target_digest == repository_blobs.c.digest,
         manifest_references.c.kind == BLOB,
-    )
-    connection.execute(
-        update(repository_blobs)
-        .where(repository_blobs.c.repository_id == repository_id, ~needed)
-        .values(is_released=True)
     )
 
 
 def is_counted() -> ColumnElement[bool]:
     """A condition on `repository_blobs`. A blob may have been let go with one of its manifests."""
-    needed = exists().where(
-        manifest_references.c.repository_id == repository_blobs.c.repository_id,
-        manifest_references.c.target_digest == repository_blobs.c.digest,
-        manifest_references.c.kind == BLOB,
+    needed = is_referenced().where(
         manifests.c.repository_id == manifest_references.c.repository_id,
         manifests.c.digest == manifest_references.c.manifest_digest,
         ~manifests.c.is_released,

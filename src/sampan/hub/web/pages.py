@@ -27,6 +27,7 @@ NOTES = {
     "renamed": "Renamed. The old name leads here until a new repository takes it.",
     "transferred": "Transferred. The old name leads here until a new repository takes it.",
     "welcome": "Welcome aboard! Your account is ready.",
+    "captain": "Welcome aboard! Yours is the first account, so you administer this hub.",
     "approval": "The account is made. An administrator has to switch it on: come back then.",
     "password": "Your password is changed. Other sessions have ended.",
     "sign-in": "Please sign in to go on: nothing was changed yet.",

@@ -1,5 +1,6 @@
 """The site: all views' routes, and the way of a browser's request through them."""
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -9,21 +10,14 @@ from aiohttp import web
 from yarl import URL
 
 from sampan.errors import (
-    AlreadyExists,
-    Conflict,
-    Denied,
     Internal,
-    InvalidArgument,
     NotFound,
     SampanError,
-    Unauthenticated,
-    Unavailable,
-    Unsupported,
 )
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.below import strip
+from sampan.hub.exchange import find_status
 from sampan.hub.services import Services
-from sampan.hub.web.once import Once
 from sampan.hub.web.pages import Pages
 from sampan.hub.web.views import (
     account,
@@ -39,7 +33,6 @@ from sampan.hub.web.views import (
     letters,
     organisation_tokens,
     organisations,
-    person,
     repository,
     rules,
     sharing,
@@ -47,23 +40,13 @@ from sampan.hub.web.views import (
     tokens,
 )
 from sampan.hub.web.visit import SignInNeeded, Visit, open_visit
+from sampan.lib.dataclass import dataclass, field
 
 log = logging.getLogger(__name__)
 
 View = Callable[[Visit], Awaitable[web.StreamResponse]]
 SiteRoute = tuple[str, str, View]
 
-_STATUS: tuple[tuple[type[SampanError], int, str], ...] = (
-    (TooManyAttempts, 429, "Slow down"),
-    (Unauthenticated, 401, "Please sign in"),
-    (Denied, 403, "Not allowed"),
-    (NotFound, 404, "Not found"),
-    (AlreadyExists, 409, "That is taken"),
-    (Conflict, 409, "That doesn't work now"),
-    (InvalidArgument, 400, "That isn't right"),
-    (Unsupported, 501, "Not supported"),
-    (Unavailable, 503, "Not available now"),
-)
 
 VIEWS: tuple[SiteRoute, ...] = (
     *front.ROUTES,
@@ -82,10 +65,57 @@ VIEWS: tuple[SiteRoute, ...] = (
     *organisation_tokens.ROUTES,
     *teams.ROUTES,
     *admin.ROUTES,
-    *person.ROUTES,
     *audit.ROUTES,
     *copies.ROUTES,
 )
+KEEP_S = 1.0
+
+
+@dataclass(slots=True)
+class _Sent:
+    path: str
+    body: bytes
+    answer: asyncio.Future[web.Response | None] = field(
+        default_factory=lambda: asyncio.get_running_loop().create_future()
+    )
+
+
+class Once:
+    """Keeps each visitor's last form. Belongs to the event loop."""
+
+    def __init__(self) -> None:
+        self._last: dict[str, _Sent] = {}
+
+    async def send(
+        self, who: str, request: web.Request, view: Callable[[], Awaitable[web.StreamResponse]]
+    ) -> web.StreamResponse:
+        mine = _Sent(request.path, await request.read())
+        last = self._last.get(who)
+        if last is not None and (last.path, last.body) == (mine.path, mine.body):
+            given = await asyncio.shield(last.answer)
+            if given is not None:
+                return _copy(given)
+        self._last[who] = mine
+        kept = None
+        try:
+            found = await view()
+            if isinstance(found, web.Response) and found.status < 400:
+                kept = _copy(found)
+            return found
+        finally:
+            mine.answer.set_result(kept)
+            asyncio.get_running_loop().call_later(KEEP_S, self._forget, who, mine)
+
+    def _forget(self, who: str, sent: _Sent) -> None:
+        if self._last.get(who) is sent:
+            del self._last[who]
+
+
+def _copy(response: web.Response) -> web.Response:
+    """One that wasn't sent yet: a response can be sent once."""
+    found = web.Response(status=response.status, headers=response.headers, body=response.body)
+    found.cookies.update(response.cookies)
+    return found
 
 
 class Site:
@@ -144,10 +174,7 @@ def _page_of(request: web.Request, below: str) -> str:
 
 
 def _failed(visit: Visit, error: SampanError) -> web.Response:
-    status, title = next(
-        ((status, title) for kind, status, title in _STATUS if isinstance(error, kind)),
-        (500, "Something went wrong"),
-    )
+    status, title = find_status(error)
     response = visit.render("error.html", status=status, title=title, error=error)
     if isinstance(error, TooManyAttempts):
         response.headers["Retry-After"] = str(error.wait_s)

@@ -9,11 +9,9 @@ refused before its handler runs. Answers forbid frames, scripts in the page itse
 from elsewhere.
 """
 
-import itertools
 import re
 import secrets
-from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlencode
 
 from aiohttp import web
@@ -25,11 +23,9 @@ from sampan.hub.accounts.sessions import form_token, form_token_fits
 from sampan.hub.accounts.users import NOBODY, Account, Caller
 from sampan.hub.audit.asking import identify
 from sampan.hub.below import put_below
+from sampan.hub.exchange import Exchange, Paging
 from sampan.hub.services import Services
 from sampan.hub.web.pages import Pages
-from sampan.lib.dataclass import dataclass
-
-Result = TypeVar("Result")
 
 SESSION, VISIT, THEME = "sampan_session", "sampan_visit", "sampan_theme"
 THEMES = ("light", "dark")
@@ -65,42 +61,13 @@ class StaleForm(Denied):
         super().__init__("this form is out of date", hint="go back, reload the page, try again")
 
 
-@dataclass(frozen=True, slots=True)
-class Part:
-    """A page of a list; what the template's pager needs."""
-
-    page: int
-    size: int
-    count: int = 0
-
-    @property
-    def offset(self) -> int:
-        return (self.page - 1) * self.size
-
-    @property
-    def last(self) -> int:
-        return max(1, -(-self.count // self.size))
-
-    @property
-    def numbers(self) -> list[int]:
-        """Pages to lead to: the first, the last and those around this one; 0 for a gap."""
-        near = range(self.page - 2, self.page + 3)
-        shown = sorted({1, self.last, *(each for each in near if 1 <= each <= self.last)})
-        found = [1]
-        for before, each in itertools.pairwise(shown):
-            found += [each] if each == before + 1 else [0, each]
-        return found
-
-
-class Visit:
+class Visit(Exchange):
     """Made per request by `open_visit`; `done` finishes the answer with cookies and headers."""
 
     def __init__(
         self, request: web.Request, services: Services, pages: Pages, *, account: Account | None
     ) -> None:
-        self.request = request
-        self.services = services
-        self.caller = Caller(account) if account else NOBODY
+        super().__init__(request, services, Caller(account) if account else NOBODY)
         self._pages = pages
         self._session_id = request.cookies.get(SESSION, "") if account else ""
         self._visit_id = request.cookies.get(VISIT, "")
@@ -118,16 +85,12 @@ class Visit:
     def form_token(self) -> str:
         return form_token(self._session_id or self._visit_id)
 
-    def text(self, name: str) -> str:
-        """A part of the path; a slash in a repository's name is written ~ there."""
-        return self.request.match_info[name].replace("~", "/")
-
     def query(self, name: str, default: str = "") -> str:
         return self.request.query.get(name, default).strip()
 
-    def part(self, size: int) -> Part:
+    def part(self, size: int) -> Paging:
         given = self.query("page", "1")
-        return Part(max(1, int(given)) if _DIGITS.fullmatch(given) else 1, size)
+        return Paging(max(1, int(given)) if _DIGITS.fullmatch(given) else 1, size)
 
     def again(self, connection: Connection) -> "Visit":
         """The same visit as who it is of by now: for answers that take long."""
@@ -173,12 +136,6 @@ class Visit:
             raise StaleForm
         return fields
 
-    async def read(self, work: Callable[[Connection], Result]) -> Result:
-        return await self.services.database.read(work)
-
-    async def write(self, work: Callable[[Connection], Result]) -> Result:
-        return await self.services.database.write(work)
-
     def render(self, template: str, *, status: int = 200, **values: Any) -> web.Response:
         html = self._pages.render(
             template,
@@ -202,6 +159,11 @@ class Visit:
             path += f"{'&' if '?' in path else '?'}{urlencode({'note': note})}"
         where = self.services.path + path
         return self.done(web.Response(status=303, headers={"Location": where}))
+
+    async def open_session(self, account: Account, company_session: str = "") -> None:
+        """Sign the account in, from this request's answer on."""
+        open_session = self.services.logins.open_session
+        self.sign_in(await self.services.workers.run(open_session, account, company_session))
 
     def sign_in(self, session_id: str) -> None:
         """From the answer on; also what the form tokens derive from changes."""

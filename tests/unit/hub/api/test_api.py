@@ -277,6 +277,8 @@ def test_openapi_describes_every_path(harbour):
         for operation in item.values()
     ]
     assert len(set(identifiers)) == len(identifiers)
+    body = described["paths"]["/v2/invites/bulk"]["post"]["requestBody"]["content"]
+    assert body["application/json"]["schema"]["required"] == ["org", "invitees"]
 
 
 def test_forms_do_as_well_as_json(harbour):

@@ -12,10 +12,10 @@ from sampan.hub.automation.webhooks.fairness import (
     AT_ONCE,
     PER_HOST,
     PER_OWNER,
+    SECOND_NS,
     Waiting,
     choose,
 )
-from sampan.hub.automation.webhooks.retries import SECOND_NS
 from unit.hub.automation.test_webhooks import World
 
 

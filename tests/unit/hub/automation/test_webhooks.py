@@ -20,7 +20,7 @@ from sampan.hub.automation.outgoing import Outcome
 from sampan.hub.automation.sealing import Sealer
 from sampan.hub.automation.webhooks import deliveries, hooks
 from sampan.hub.automation.webhooks.dispatch import Dispatcher
-from sampan.hub.automation.webhooks.retries import SECOND_NS, Schedule
+from sampan.hub.automation.webhooks.fairness import SECOND_NS, Schedule
 from sampan.hub.db import schema as registry
 from sampan.hub.db.engine import Database, default_url
 from sampan.hub.db.migrations import migrate

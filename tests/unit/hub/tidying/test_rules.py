@@ -142,6 +142,7 @@ def test_by_command_line(harbour, capsys):
     harbour.push("bob/app", "2", who="bob", layer=b"2")
     root = ["--root", harbour.services.root_path]
     assert rules_entry(["retention", *root, "--newest", "1", "bob"]) == 0
+    assert "garbage collection removes: 1 " in capsys.readouterr().err
     assert rules_entry(["immutable", *root, "--tags", "2", "bob/app"]) == 0
     assert rules_entry(["apply", *root, "--dry-run", "bob"]) == 0
     assert capsys.readouterr().out.endswith("bob/app:1\n")

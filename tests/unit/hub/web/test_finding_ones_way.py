@@ -2,7 +2,7 @@
 
 import re
 
-from sampan.hub.web.visit import Part
+from sampan.hub.exchange import Paging
 from unit.hub.running import digest_of
 from unit.hub.whole import Tool, Visitor
 
@@ -42,9 +42,9 @@ def test_tabs_have_titles(harbour):
 
 
 def test_page_numbers():
-    assert Part(1, 10, 5).numbers == [1]
-    assert Part(1, 10, 45).numbers == [1, 2, 3, 0, 5]
-    assert Part(9, 10, 2510).numbers == [1, 0, 7, 8, 9, 10, 11, 0, 251]
+    assert Paging(1, 10, 5).numbers == [1]
+    assert Paging(1, 10, 45).numbers == [1, 2, 3, 0, 5]
+    assert Paging(9, 10, 2510).numbers == [1, 0, 7, 8, 9, 10, 11, 0, 251]
 
 
 def test_who_forgot_the_name_hears_what_to_write(harbour):

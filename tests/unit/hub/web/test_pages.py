@@ -30,7 +30,7 @@ def test_signing_up_and_the_first_account(tmp_path):
         assert "at least 8" in visitor.page
         answer = visitor.send("/signup", name="carol", password=PASSWORD, email="c@example.org")
         assert answer.status == 200
-        assert "Welcome aboard" in visitor.page
+        assert "Welcome aboard! Yours is the first account, so you administer" in visitor.page
         assert visitor.open("/admin").status == 200, "the first account administers the hub"
         other = Visitor(hub)
         other.open("/signup")
@@ -251,7 +251,9 @@ def test_tags_are_shown_and_removed_after_a_question(harbour, alice, eve):
     assert eve.send(base + "/remove", tag="one", sure="yes").status == 403
     alice.open(base)
     assert "Remove 2 tags?" in alice.send(base + "/remove", tag=["one", "two"]).body.decode()
-    alice.send(base + "/remove", tag=["one", "two"], sure="yes")
+    alice.send(base + "/remove?filter=e&page=2", tag=["one", "two"], sure="yes")
+    assert alice.path == base + "?filter=e&note=removed"
+    assert f'action="{base}/remove?filter=e"' in alice.page
     assert ">one<" not in alice.page
     assert ">three<" in alice.page
 

@@ -14,12 +14,12 @@ import time
 from collections.abc import Sequence
 from enum import StrEnum
 
-from sqlalchemy import Connection, delete, func, insert, select, update
+from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import Conflict, NotFound
 from sampan.hub.automation.builds.rules import Ref, Rule
-from sampan.hub.automation.rows import record_of
 from sampan.hub.automation.schema import builds
+from sampan.hub.db.rows import list_page, make_record
 from sampan.lib.dataclass import dataclass
 
 ATTEMPTS = 3
@@ -187,7 +187,7 @@ def recover(connection: Connection) -> list[Build]:
     """When the hub starts: builds that were running. Returns those that start again."""
     again = []
     for row in connection.execute(select(builds).where(builds.c.state == State.RUNNING)).all():
-        found = record_of(Build, row)
+        found = make_record(Build, row)
         if found.cancel_requested:
             finish(connection, found.id, State.CANCELLED, "cancelled")
         elif found.attempts >= ATTEMPTS:
@@ -243,20 +243,15 @@ def get(connection: Connection, build_id: int, repository_id: int | None = None)
     row = connection.execute(query).first()
     if row is None:
         raise BuildNotFound
-    return record_of(Build, row)
+    return make_record(Build, row)
 
 
 def list_builds(
     connection: Connection, repository_id: int, *, limit: int = 20, offset: int = 0
 ) -> tuple[list[Build], int]:
     """One page, newest first, and how many there are."""
-    mine = builds.c.repository_id == repository_id
-    rows = connection.execute(
-        select(builds).where(mine).order_by(builds.c.id.desc()).limit(limit).offset(offset)
-    )
-    found = [record_of(Build, row) for row in rows]
-    total = select(func.count()).select_from(builds).where(mine)
-    return found, connection.execute(total).scalar_one()
+    query = select(builds).where(builds.c.repository_id == repository_id)
+    return list_page(connection, Build, query.order_by(builds.c.id.desc()), limit, offset)
 
 
 def known_ids(connection: Connection, ids: Sequence[int]) -> set[int]:

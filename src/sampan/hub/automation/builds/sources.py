@@ -20,9 +20,9 @@ from sampan.hub.audit.entries import note_repository
 from sampan.hub.automation.builds.remotes import Remote
 from sampan.hub.automation.builds.rules import DEFAULT_RULE, RULES_MOST, BadRule, Rule, check_rule
 from sampan.hub.automation.rights import may_act
-from sampan.hub.automation.rows import record_of
 from sampan.hub.automation.schema import build_rules, build_source_refs, build_sources
 from sampan.hub.automation.sealing import Sealer
+from sampan.hub.db.rows import make_record
 from sampan.lib.dataclass import dataclass
 
 POLL_CHOICES_S = (0, 60, 300, 900, 3600, 86400)
@@ -119,7 +119,7 @@ def find(connection: Connection, repository_id: int) -> Source | None:
     row = connection.execute(
         select(build_sources).where(build_sources.c.repository_id == repository_id)
     ).first()
-    return record_of(Source, row) if row else None
+    return make_record(Source, row) if row else None
 
 
 def get(connection: Connection, repository_id: int) -> Source:
@@ -134,7 +134,7 @@ def find_by_trigger(connection: Connection, trigger_id: str) -> Source | None:
     row = connection.execute(
         select(build_sources).where(build_sources.c.trigger_id == trigger_id)
     ).first()
-    return record_of(Source, row) if row else None
+    return make_record(Source, row) if row else None
 
 
 def list_rules(connection: Connection, repository_id: int) -> list[Rule]:
@@ -143,7 +143,7 @@ def list_rules(connection: Connection, repository_id: int) -> list[Rule]:
         .where(build_rules.c.repository_id == repository_id)
         .order_by(build_rules.c.position)
     )
-    return [record_of(Rule, row) for row in rows]
+    return [make_record(Rule, row) for row in rows]
 
 
 def set_rules(connection: Connection, repository_id: int, rules: Sequence[Rule]) -> None:
@@ -200,7 +200,7 @@ def list_due(connection: Connection, now_ns: int) -> list[Source]:
     rows = connection.execute(
         select(build_sources).where(build_sources.c.poll_s > 0, due_ns <= now_ns)
     )
-    return [record_of(Source, row) for row in rows]
+    return [make_record(Source, row) for row in rows]
 
 
 def note_poll(connection: Connection, repository_id: int, now_ns: int, error: str) -> None:

@@ -20,20 +20,19 @@ from urllib.parse import urlsplit
 from sqlalchemy import Connection, delete, func, insert, select, update
 
 from sampan.errors import NotFound
-from sampan.hub.accounts.standing import repository_of, repository_query
+from sampan.hub.accounts.standing import Repository, repository_query
 from sampan.hub.automation.outgoing import Outcome
 from sampan.hub.automation.rights import may_act
-from sampan.hub.automation.rows import record_of
 from sampan.hub.automation.schema import (
     build_sources,
     webhook_attempts,
     webhook_deliveries,
     webhooks,
 )
-from sampan.hub.automation.webhooks.fairness import AT_ONCE, PER_HOST, Waiting
+from sampan.hub.automation.webhooks.fairness import AT_ONCE, PER_HOST, Schedule, Waiting
 from sampan.hub.automation.webhooks.hooks import Webhook, active_webhooks
 from sampan.hub.automation.webhooks.payload import PUSH, TEST, Push, payload_of
-from sampan.hub.automation.webhooks.retries import Schedule
+from sampan.hub.db.rows import list_page, make_record
 from sampan.hub.db.schema import push_events, repositories
 from sampan.lib.dataclass import dataclass
 
@@ -132,7 +131,9 @@ def payload_for(connection: Connection, repository_id: int, push: Push, base_url
     automated = connection.execute(
         select(build_sources.c.repository_id).where(build_sources.c.repository_id == repository_id)
     ).first()
-    return payload_of(repository_of(row), push, base_url=base_url, automated=automated is not None)
+    return payload_of(
+        make_record(Repository, row), push, base_url=base_url, automated=automated is not None
+    )
 
 
 def add(connection: Connection, webhook_id: int, message: Message, now_ns: int) -> str:
@@ -296,17 +297,9 @@ def list_deliveries(
     connection: Connection, webhook_id: int, *, limit: int = 25, offset: int = 0
 ) -> tuple[list[Delivery], int]:
     """One page, newest first, and how many there are."""
-    mine = webhook_deliveries.c.webhook_id == webhook_id
-    rows = connection.execute(
-        select(webhook_deliveries)
-        .where(mine)
-        .order_by(webhook_deliveries.c.created_ns.desc(), webhook_deliveries.c.id)
-        .limit(limit)
-        .offset(offset)
-    )
-    found = [record_of(Delivery, row) for row in rows]
-    total = select(func.count()).select_from(webhook_deliveries).where(mine)
-    return found, connection.execute(total).scalar_one()
+    query = select(webhook_deliveries).where(webhook_deliveries.c.webhook_id == webhook_id)
+    order = (webhook_deliveries.c.created_ns.desc(), webhook_deliveries.c.id)
+    return list_page(connection, Delivery, query.order_by(*order), limit, offset)
 
 
 def get(connection: Connection, webhook_id: int, delivery_id: str) -> Delivery:
@@ -318,7 +311,7 @@ def get(connection: Connection, webhook_id: int, delivery_id: str) -> Delivery:
     ).first()
     if row is None:
         raise DeliveryNotFound
-    return record_of(Delivery, row)
+    return make_record(Delivery, row)
 
 
 def list_attempts(connection: Connection, delivery_ids: Sequence[str]) -> dict[str, list[Attempt]]:
@@ -330,6 +323,6 @@ def list_attempts(connection: Connection, delivery_ids: Sequence[str]) -> dict[s
         .order_by(webhook_attempts.c.number)
     )
     for row in rows:
-        attempt = record_of(Attempt, row)
+        attempt = make_record(Attempt, row)
         found[row.delivery_id].append(attempt)
     return found

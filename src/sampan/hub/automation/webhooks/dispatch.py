@@ -22,9 +22,8 @@ from sampan.hub.automation.outgoing import Outcome
 from sampan.hub.automation.sealing import SealBroken, Sealer
 from sampan.hub.automation.webhooks import deliveries
 from sampan.hub.automation.webhooks.deliveries import Claimed
-from sampan.hub.automation.webhooks.fairness import AT_ONCE, Waiting, choose
+from sampan.hub.automation.webhooks.fairness import AT_ONCE, Schedule, Waiting, choose
 from sampan.hub.automation.webhooks.payload import headers_of
-from sampan.hub.automation.webhooks.retries import Schedule
 from sampan.hub.db.engine import Database
 from sampan.lib.log import fields
 from sampan.lib.tasks import TaskGroup

@@ -13,6 +13,20 @@ from sampan.lib.dataclass import dataclass
 AT_ONCE = 64
 PER_HOST = 4
 PER_OWNER = 24
+SECOND_NS = 10**9
+
+
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    first_s: float = 10.0
+    longest_s: float = 3600.0
+    attempts: int = 15
+    jitter: float = 0.2
+
+    def pause_ns(self, attempt: int, chance: float) -> int:
+        """After attempt number `attempt`; `chance` is from 0 to 1."""
+        pause_s = min(self.longest_s, self.first_s * 2.0 ** min(attempt - 1, 40))
+        return int(pause_s * (1 + self.jitter * (2 * chance - 1)) * SECOND_NS)
 
 
 @dataclass(frozen=True, slots=True)

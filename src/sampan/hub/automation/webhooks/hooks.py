@@ -13,9 +13,9 @@ from sampan.errors import AlreadyExists, Conflict, InvalidArgument, NotFound
 from sampan.hub.audit.entries import note_repository, path_of
 from sampan.hub.automation.outgoing import check_url
 from sampan.hub.automation.rights import may_act
-from sampan.hub.automation.rows import record_of
 from sampan.hub.automation.schema import webhooks
 from sampan.hub.automation.sealing import Sealer
+from sampan.hub.db.rows import make_record
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
@@ -102,7 +102,7 @@ def get(connection: Connection, repository_id: int, webhook_id: int) -> Webhook:
     ).first()
     if row is None:
         raise WebhookNotFound
-    return record_of(Webhook, row)
+    return make_record(Webhook, row)
 
 
 def get_by_name(connection: Connection, repository_id: int, name: str) -> Webhook:
@@ -117,7 +117,7 @@ def list_webhooks(connection: Connection, repository_id: int) -> list[Webhook]:
     rows = connection.execute(
         select(webhooks).where(webhooks.c.repository_id == repository_id).order_by(webhooks.c.name)
     )
-    return [record_of(Webhook, row) for row in rows]
+    return [make_record(Webhook, row) for row in rows]
 
 
 def active_webhooks(connection: Connection, repository_id: int) -> list[Webhook]:

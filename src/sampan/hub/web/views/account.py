@@ -14,12 +14,7 @@ from sampan.hub.web.views.entry import ask_to_confirm
 from sampan.hub.web.visit import Visit
 
 
-async def show(visit: Visit) -> web.StreamResponse:
-    visit.account()
-    return await _page(visit)
-
-
-async def _page(
+async def show(
     visit: Visit, *, status: int = 200, field: str = "", wrong: str = ""
 ) -> web.Response:
     account, plan = visit.account(), visit.services.plan
@@ -56,9 +51,7 @@ async def save(visit: Visit) -> web.StreamResponse:
     try:
         changed = await visit.write(work)
     except InvalidArgument as error:
-        return await _page(
-            visit, status=400, field=getattr(error, "field", ""), wrong=error.message
-        )
+        return await show(visit, status=400, field=getattr(error, "field", ""), wrong=error.message)
     if changed.email and changed.email != account.email:
         await ask_to_confirm(visit, changed)
     return visit.redirect("/settings", note="saved")
@@ -79,9 +72,9 @@ async def change_password(visit: Visit) -> web.StreamResponse:
         await services.workers.run(services.logins.check_password, attempt)
         check_password(wanted, name=account.name)
     except (WrongCredentials, TooManyAttempts):
-        return await _page(visit, status=400, field="password", wrong="that isn't your password")
+        return await show(visit, status=400, field="password", wrong="that isn't your password")
     except InvalidArgument as error:
-        return await _page(visit, status=400, field="new_password", wrong=error.message)
+        return await show(visit, status=400, field="new_password", wrong=error.message)
     hashed = await services.workers.run(services.passwords.hash, wanted)
 
     def work(connection: Connection) -> Account:
@@ -89,7 +82,7 @@ async def change_password(visit: Visit) -> web.StreamResponse:
         return users.get(connection, account.name)
 
     changed = await visit.write(work)
-    visit.sign_in(await services.workers.run(services.logins.open_session, changed))
+    await visit.open_session(changed)
     return visit.redirect("/settings", note="password")
 
 

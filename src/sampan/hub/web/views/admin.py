@@ -9,10 +9,11 @@ from aiohttp import web
 from sqlalchemy import Connection, FromClause, func, select
 
 from sampan.errors import AlreadyExists, Conflict, InvalidArgument, SampanError
-from sampan.hub.accounts import invitations, users
+from sampan.hub.accounts import codes, invitations, links, users
 from sampan.hub.accounts.names import check_password
 from sampan.hub.accounts.schema import organisations
 from sampan.hub.automation.handover import WouldStop, change_rights
+from sampan.hub.company import people
 from sampan.hub.db.schema import (
     blobs,
     manifests,
@@ -21,17 +22,14 @@ from sampan.hub.db.schema import (
     repository_blobs,
     tags,
 )
-from sampan.hub.web.views.handover import ask, read_answer
-from sampan.hub.web.visit import Part, Visit
+from sampan.hub.exchange import Paging, describe_error
+from sampan.hub.web.views.organisations import ask, read_answer
+from sampan.hub.web.visit import Visit
 
 PER_PAGE = 50
 
 
-async def show(visit: Visit) -> web.StreamResponse:
-    return await _overview(visit)
-
-
-async def _overview(visit: Visit, *, collected: str = "", wrong: str = "") -> web.Response:
+async def show(visit: Visit, *, collected: str = "", wrong: str = "") -> web.Response:
     visit.administrator()
     values = await visit.read(_figures)
     usage = await visit.services.workers.run(shutil.disk_usage, visit.services.root_path)
@@ -78,13 +76,9 @@ async def collect(visit: Visit) -> web.StreamResponse:
     await visit.form()
     visit.administrator()
     try:
-        return await _overview(visit, collected=await visit.services.collect_garbage())
+        return await show(visit, collected=await visit.services.collect_garbage())
     except SampanError as error:
-        return await _overview(visit, wrong=error.message)
-
-
-async def show_users(visit: Visit) -> web.StreamResponse:
-    return await show_users_page(visit)
+        return await show(visit, wrong=error.message)
 
 
 async def show_users_page(
@@ -112,7 +106,7 @@ async def show_users_page(
         words=words,
         wrong=wrong,
         given=given or {},
-        part=Part(asked.page, asked.size, count),
+        part=Paging(asked.page, asked.size, count),
         invited=invited,
         made=made,
     )
@@ -169,17 +163,71 @@ async def change_user(visit: Visit) -> web.StreamResponse:
         title = f"{'Remove' if action == 'remove' else 'Switch off'} {name}?"
         return ask(visit, form, error, title, f"/admin/users/{name}")
     except Conflict as error:
-        wrong = f"{error.message} ({error.hint})" if error.hint else error.message
-        return await show_users_page(visit, status=409, wrong=wrong)
+        return await show_users_page(visit, status=409, wrong=describe_error(error))
     if action == "remove" and not sure:
         return visit.render("remove_user.html", tab="users", name=name)
     return visit.redirect("/admin/users", note="removed" if action == "remove" else "saved")
 
 
+async def show_user(
+    visit: Visit, *, status: int = 200, wrong: str = "", wrong_password: str = ""
+) -> web.Response:
+    visit.administrator()
+    name = visit.text("name")
+
+    def work(connection: Connection) -> tuple[users.Account, bool]:
+        found = users.get(connection, name)
+        return found, links.is_confirmed(connection, found)
+
+    account, confirmed = await visit.read(work)
+    return visit.render(
+        "person.html",
+        status=status,
+        tab="users",
+        account=account,
+        confirmed=confirmed,
+        wrong=wrong,
+        wrong_password=wrong_password,
+    )
+
+
+async def set_password(visit: Visit) -> web.StreamResponse:
+    form = await visit.form()
+    visit.administrator()
+    name, wanted, services = visit.text("name"), form.get("new_password", ""), visit.services
+    try:
+        check_password(wanted, name=name)
+    except InvalidArgument as error:
+        return await show_user(visit, status=400, wrong_password=error.message)
+    hashed = await services.workers.run(services.passwords.hash, wanted)
+    await visit.write(lambda c: users.set_password(c, users.get(c, name).id, hashed))
+    return visit.redirect(f"/admin/users/{name}", note="saved")
+
+
+async def turn_codes_off(visit: Visit) -> web.StreamResponse:
+    await visit.form()
+    visit.administrator()
+    name = visit.text("name")
+    await visit.write(lambda connection: codes.turn_off(connection, users.get(connection, name)))
+    return visit.redirect(f"/admin/users/{name}", note="codes-off")
+
+
+async def unlink(visit: Visit) -> web.StreamResponse:
+    await visit.form()
+    visit.administrator()
+    name = visit.text("name")
+    await visit.write(lambda c: people.release_account(c, users.get(c, name)))
+    return visit.redirect(f"/admin/users/{name}", note="saved")
+
+
 ROUTES = (
     ("GET", "/admin", show),
     ("POST", "/admin/collect", collect),
-    ("GET", "/admin/users", show_users),
+    ("GET", "/admin/users", show_users_page),
     ("POST", "/admin/users", add_user),
     ("POST", "/admin/users/{name}", change_user),
+    ("GET", "/admin/users/{name}", show_user),
+    ("POST", "/admin/users/{name}/password", set_password),
+    ("POST", "/admin/users/{name}/codes", turn_codes_off),
+    ("POST", "/admin/users/{name}/unlink", unlink),
 )

@@ -9,8 +9,9 @@ from sqlalchemy import Connection
 from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.audit.entries import ACTIONS, Wanted, list_after, list_entries
+from sampan.hub.exchange import Paging
 from sampan.hub.tidying.rules import check_governs
-from sampan.hub.web.visit import Part, Visit
+from sampan.hub.web.visit import Visit
 
 PER_PAGE = 50
 
@@ -36,7 +37,7 @@ async def _page(
         entries=found,
         wanted=wanted,
         actions={name: label for name, (label, _) in ACTIONS.items()},
-        part=Part(asked.page, asked.size, count),
+        part=Paging(asked.page, asked.size, count),
         **values,
     )
 

@@ -13,7 +13,6 @@ from sampan.hub.automation.builds.sources import POLL_CHOICES_S
 from sampan.hub.automation.service import Automation
 from sampan.hub.web.pages import repository_path
 from sampan.hub.web.routes import SiteRoute
-from sampan.hub.web.views.editing import demanded
 from sampan.hub.web.views.repository import frame
 from sampan.hub.web.visit import Visit
 
@@ -63,10 +62,7 @@ class BuildSettingsPages:
             ("POST", _BASE + "/unlink", self.unlink),
         )
 
-    async def show(self, visit: Visit) -> web.StreamResponse:
-        return await self._page(visit)
-
-    async def _page(
+    async def show(
         self,
         visit: Visit,
         *,
@@ -78,7 +74,7 @@ class BuildSettingsPages:
         automation = self._automation
 
         def work(connection: Connection) -> dict[str, Any]:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             source = sources.get(connection, seen.repository.id)
             held = sources.arguments_of(source, automation.sealer)
             return {
@@ -111,7 +107,7 @@ class BuildSettingsPages:
         rules = read_rules(await visit.form())
 
         def work(connection: Connection) -> str:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             sources.get(connection, seen.repository.id)
             sources.set_rules(connection, seen.repository.id, rules)
             return repository_path(seen.repository, "/builds/settings")
@@ -119,14 +115,14 @@ class BuildSettingsPages:
         try:
             path = await visit.write(work)
         except InvalidArgument as error:
-            return await self._page(visit, status=400, wrong=error.message, rules=rules)
+            return await self.show(visit, status=400, wrong=error.message, rules=rules)
         return visit.redirect(path, note="saved")
 
     async def set_arguments(self, visit: Visit) -> web.StreamResponse:
         text = (await visit.form()).get("arguments", "")
 
         def work(connection: Connection) -> str:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             sources.get(connection, seen.repository.id)
             arguments = sources.parse_arguments(text)
             sources.set_arguments(
@@ -137,14 +133,14 @@ class BuildSettingsPages:
         try:
             path = await visit.write(work)
         except InvalidArgument as error:
-            return await self._page(visit, status=400, wrong=error.message, arguments=text)
+            return await self.show(visit, status=400, wrong=error.message, arguments=text)
         return visit.redirect(path, note="saved")
 
     async def set_poll(self, visit: Visit) -> web.StreamResponse:
         given = (await visit.form()).get("poll", "")
 
         def work(connection: Connection) -> str:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             sources.get(connection, seen.repository.id)
             sources.set_poll(
                 connection, seen.repository.id, int(given) if given.isdecimal() else -1
@@ -157,7 +153,7 @@ class BuildSettingsPages:
         await visit.form()
 
         def work(connection: Connection) -> str:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             sources.renew_trigger(connection, seen.repository.id, self._automation.sealer)
             return repository_path(seen.repository, "/builds/settings")
 
@@ -167,7 +163,7 @@ class BuildSettingsPages:
         await visit.form()
 
         def work(connection: Connection) -> str:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             sources.unlink(connection, seen.repository.id)
             return repository_path(seen.repository, "/builds")
 

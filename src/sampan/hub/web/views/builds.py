@@ -17,12 +17,12 @@ from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.starting import start_again, start_builds
 from sampan.hub.automation.rights import find_lost_right, name_source_holder
 from sampan.hub.automation.service import Automation
+from sampan.hub.exchange import Paging
 from sampan.hub.web.pages import repository_path
 from sampan.hub.web.routes import SiteRoute
-from sampan.hub.web.views.editing import demanded
 from sampan.hub.web.views.live import Gone, stream_log
 from sampan.hub.web.views.repository import frame
-from sampan.hub.web.visit import Part, SignInNeeded, Visit
+from sampan.hub.web.visit import SignInNeeded, Visit
 
 BUILDS_PER_PAGE = 20
 SECOND_NS = 10**9
@@ -64,16 +64,13 @@ class BuildPages:
             ("POST", _BASE + "/{id:[0-9]+}/again", self.again),
         )
 
-    async def show_all(self, visit: Visit) -> web.StreamResponse:
-        return await self._list(visit)
-
-    async def _list(
+    async def show_all(
         self, visit: Visit, *, status: int = 200, wrong: str = "", url: str = "", ref: str = ""
     ) -> web.Response:
         asked = visit.part(BUILDS_PER_PAGE)
 
         def work(connection: Connection) -> dict[str, Any]:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             repository_id = seen.repository.id
             listed, count = queue.list_builds(
                 connection, repository_id, limit=asked.size, offset=asked.offset
@@ -85,7 +82,7 @@ class BuildPages:
                 "lost": source and find_lost_right(connection, source.linked_by, repository_id),
                 "rules": sources.list_rules(connection, repository_id),
                 "listed": listed,
-                "part": Part(asked.page, asked.size, count),
+                "part": Paging(asked.page, asked.size, count),
             }
 
         values = await visit.read(work)
@@ -104,7 +101,7 @@ class BuildPages:
         url = (await visit.form()).get("url", "")
 
         def work(connection: Connection) -> str:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             remote = parse_remote(url, self._automation.settings.git_folders)
             sources.link(
                 connection,
@@ -118,7 +115,7 @@ class BuildPages:
         try:
             path = await visit.write(work)
         except InvalidArgument as error:
-            return await self._list(visit, status=400, wrong=error.message, url=url)
+            return await self.show_all(visit, status=400, wrong=error.message, url=url)
         return visit.redirect(path, note="linked")
 
     async def start(self, visit: Visit) -> web.StreamResponse:
@@ -126,20 +123,20 @@ class BuildPages:
         kind, ref = form.get("kind", ""), form.get("ref", "")
 
         def work(connection: Connection) -> str:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             made = start_builds(connection, seen.repository.id, kind, ref, who=who)
             return _path(seen.repository, f"/{made[0]}" if len(made) == 1 else "")
 
         try:
             path = await visit.write(work)
         except InvalidArgument as error:
-            return await self._list(visit, status=400, wrong=error.message, ref=ref)
+            return await self.show_all(visit, status=400, wrong=error.message, ref=ref)
         self._automation.wake()
         return visit.redirect(path, note="queued")
 
     async def show(self, visit: Visit) -> web.StreamResponse:
         def work(connection: Connection) -> dict[str, Any]:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             build = _build(connection, visit, seen.repository.id)
             return {**frame(connection, visit, seen, "builds"), "build": build}
 
@@ -166,7 +163,7 @@ class BuildPages:
 
         def work(connection: Connection) -> Build:
             now = visit.again(connection)
-            return queue.get(connection, build_id, demanded(connection, now).repository.id)
+            return queue.get(connection, build_id, now.demand(connection).repository.id)
 
         try:
             build = await visit.read(work)
@@ -185,7 +182,7 @@ class BuildPages:
         """The log alone, as text."""
 
         def work(connection: Connection) -> int:
-            return _build(connection, visit, demanded(connection, visit).repository.id).id
+            return _build(connection, visit, visit.demand(connection).repository.id).id
 
         text = (await self._read(await visit.read(work))).decode("utf-8", "replace")
         return visit.done(web.Response(text=text, content_type="text/plain", charset="utf-8"))
@@ -194,7 +191,7 @@ class BuildPages:
         await visit.form()
 
         def work(connection: Connection) -> tuple[str, Build]:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             build = _build(connection, visit, seen.repository.id)
             queue.request_cancel(connection, build)
             return _path(seen.repository, f"/{build.id}"), build
@@ -209,7 +206,7 @@ class BuildPages:
         who = visit.account().name
 
         def work(connection: Connection) -> str:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             build = _build(connection, visit, seen.repository.id)
             return _path(seen.repository, f"/{start_again(connection, build, who=who)}")
 

@@ -12,11 +12,7 @@ from sampan.hub.accounts.users import Account
 from sampan.hub.web.visit import Visit
 
 
-async def show(visit: Visit) -> web.StreamResponse:
-    return await _page(visit)
-
-
-async def _page(
+async def show(
     visit: Visit, *, status: int = 200, wrong: str = "", made: tuple[str, ...] = ()
 ) -> web.Response:
     account = visit.account()
@@ -70,7 +66,7 @@ async def turn_on(visit: Visit) -> web.StreamResponse:
     except WrongCode as error:
         return await _setup_page(visit, status=400, wrong=error.message)
     session_id = await services.workers.run(services.logins.open_session, changed)
-    return await _page(visit.go_on(changed, session_id), made=tuple(made))
+    return await show(visit.go_on(changed, session_id), made=tuple(made))
 
 
 async def change(visit: Visit) -> web.StreamResponse:
@@ -83,17 +79,17 @@ async def change(visit: Visit) -> web.StreamResponse:
             services.second_step.check_code, account, form.get("code", ""), address
         )
     except (WrongCode, TooManyAttempts) as error:
-        return await _page(visit, status=400, wrong=error.message)
+        return await show(visit, status=400, wrong=error.message)
     if form.get("action") != "off":
         made = await visit.write(lambda c: known.renew_recovery_codes(c, account))
-        return await _page(visit, made=tuple(made))
+        return await show(visit, made=tuple(made))
 
     def work(connection: Connection) -> Account:
         codes.turn_off(connection, account)
         return users.get(connection, account.name)
 
     changed = await visit.write(work)
-    visit.sign_in(await services.workers.run(services.logins.open_session, changed))
+    await visit.open_session(changed)
     return visit.redirect("/settings/codes", note="codes-off")
 
 

@@ -16,8 +16,7 @@ from sampan.hub.accounts.users import Account
 from sampan.hub.audit.entries import note
 from sampan.hub.automation.sealing import Sealer
 from sampan.hub.company import people
-from sampan.hub.company.asking import NotSignedIn
-from sampan.hub.company.oidc import Arrival, Journey, Provider
+from sampan.hub.company.oidc import Arrival, Journey, NotSignedIn, Provider
 from sampan.hub.company.people import NoNameHere, Rules, TakenByAnother
 from sampan.hub.company.renewing import keep_refresh_token
 from sampan.hub.web.routes import SiteRoute
@@ -80,7 +79,7 @@ class CompanyPages:
         return journey
 
     async def finish(self, visit: Visit) -> web.StreamResponse:
-        back, services = visit.services.base_url(visit.request) + BACK, visit.services
+        back = visit.services.base_url(visit.request) + BACK
         after = "/"
         visit.keep(COOKIE, "", 0)
         try:
@@ -99,8 +98,7 @@ class CompanyPages:
             if visit.caller.account is not None:
                 raise  # to the page for what went wrong: no login is needed
             return refuse(visit, "login.html", error, name="", next=after)
-        open_session = services.logins.open_session
-        visit.sign_in(await services.workers.run(open_session, account, arrival.session))
+        await visit.open_session(account, arrival.session)
         return visit.redirect(after)
 
     def _admit(self, connection: Connection, arrival: Arrival, name: str) -> Account:

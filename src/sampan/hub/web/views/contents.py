@@ -6,9 +6,10 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.hub.contents.searching import Findings, Inventory, find_images, find_inventory
+from sampan.hub.exchange import Paging
 from sampan.hub.repositories import tags
-from sampan.hub.web.views.repository import frame, seen_by
-from sampan.hub.web.visit import Part, Visit
+from sampan.hub.web.views.repository import frame
+from sampan.hub.web.visit import Visit
 
 PER_PAGE = 50
 
@@ -18,7 +19,7 @@ async def show_packages(visit: Visit) -> web.StreamResponse:
     words, only_faults = visit.query("filter").lower(), visit.query("faults") == "1"
 
     def work(connection: Connection) -> dict[str, Any]:
-        seen = seen_by(connection, visit)
+        seen = visit.see(connection)
         tag = tags.get_tag(connection, seen.repository.id, seen.repository.path, wanted)
         platforms = {each.digest: each for each in tag.platforms}
         platform = platforms.get(chosen) or next(iter(tag.platforms), None)
@@ -64,7 +65,7 @@ async def search(visit: Visit) -> web.StreamResponse:
             connection, visit.caller, words, limit=asked.size, offset=asked.offset
         )
     )
-    part = Part(asked.page, asked.size, count)
+    part = Paging(asked.page, asked.size, count)
     return visit.render("package_search.html", words=words, found=found, part=part)
 
 

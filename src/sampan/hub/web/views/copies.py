@@ -7,16 +7,13 @@ from aiohttp import web
 from sampan.errors import SampanError
 from sampan.hub.automation.sealing import load_sealer
 from sampan.hub.copying import rules
+from sampan.hub.exchange import describe_error
 from sampan.hub.web.visit import Visit
 
 _HOURS = {"0": "Once", "1": "Every hour", "6": "Every 6 hours", "24": "Every day"}
 
 
-async def show(visit: Visit) -> web.StreamResponse:
-    return await _page(visit)
-
-
-async def _page(
+async def show(
     visit: Visit, *, wrong: str = "", given: dict[str, str] | None = None
 ) -> web.Response:
     visit.administrator()
@@ -52,8 +49,7 @@ async def add(visit: Visit) -> web.StreamResponse:
     try:
         await visit.write(lambda connection: rules.add(connection, wanted, creator))
     except SampanError as error:
-        hint = f" ({error.hint})" if error.hint else ""
-        return await _page(visit, wrong=error.message + hint, given=form)
+        return await show(visit, wrong=describe_error(error), given=form)
     return visit.redirect("/admin/copies")
 
 

@@ -10,9 +10,9 @@ from sampan.hub.accounts import organisations
 from sampan.hub.accounts.names import BadName
 from sampan.hub.accounts.permissions import OrgRole, Right
 from sampan.hub.accounts.plans import PrivateFull
-from sampan.hub.accounts.standing import Repository, Seen, demand
+from sampan.hub.accounts.standing import Repository, Seen
 from sampan.hub.repositories import edits, moving
-from sampan.hub.web.pages import repository_path
+from sampan.hub.web.pages import query_with, repository_path
 from sampan.hub.web.views.repository import frame
 from sampan.hub.web.visit import Visit
 
@@ -62,14 +62,6 @@ async def create(visit: Visit) -> web.StreamResponse:
     return visit.redirect(repository_path(made), note="created")
 
 
-def demanded(connection: Connection, visit: Visit, right: Right = Right.EDIT) -> Seen:
-    """Raises SignInNeeded, RepositoryNotFound, NotAllowed."""
-    visit.account()
-    return demand(
-        connection, visit.caller, visit.text("namespace"), visit.text("repository"), right
-    )
-
-
 async def show_settings(visit: Visit) -> web.StreamResponse:
     return await _settings_page(visit, {})
 
@@ -78,7 +70,7 @@ async def _settings_page(
     visit: Visit, given: dict[str, str], *, status: int = 200, field: str = "", wrong: str = ""
 ) -> web.Response:
     def work(connection: Connection) -> dict[str, Any]:
-        seen = demanded(connection, visit)
+        seen = visit.demand(connection)
         found = seen.repository
         return {
             **frame(connection, visit, seen, "settings"),
@@ -96,7 +88,7 @@ async def save(visit: Visit) -> web.StreamResponse:
     form = await visit.form()
 
     def work(connection: Connection) -> Seen:
-        seen = demanded(connection, visit)
+        seen = visit.demand(connection)
         edits.edit(
             connection,
             visit.caller,
@@ -122,7 +114,7 @@ async def set_visibility(visit: Visit) -> web.StreamResponse:
         raise InvalidArgument("choose public or private")
 
     def work(connection: Connection) -> Seen:
-        seen = demanded(connection, visit)
+        seen = visit.demand(connection)
         edits.edit(
             connection,
             visit.caller,
@@ -144,7 +136,7 @@ async def rename(visit: Visit) -> web.StreamResponse:
     form = await visit.form()
 
     def work(connection: Connection) -> Repository:
-        found = demanded(connection, visit, Right.DELETE).repository
+        found = visit.demand(connection, Right.DELETE).repository
         path = found.namespace, found.name
         return moving.rename(connection, visit.caller, *path, to=form.get("name", ""))
 
@@ -160,7 +152,7 @@ async def transfer(visit: Visit) -> web.StreamResponse:
     form = await visit.form()
 
     def work(connection: Connection) -> Repository:
-        found = demanded(connection, visit, Right.DELETE).repository
+        found = visit.demand(connection, Right.DELETE).repository
         return moving.transfer(
             connection,
             visit.caller,
@@ -183,7 +175,7 @@ async def remove(visit: Visit) -> web.StreamResponse:
     confirmed = form.get("confirm", "")
 
     def work(connection: Connection) -> list[str] | None:
-        found = demanded(connection, visit, Right.DELETE).repository
+        found = visit.demand(connection, Right.DELETE).repository
         if confirmed not in {found.path, found.name}:
             return None
         return edits.remove(connection, visit.caller, found.namespace, found.name)
@@ -204,7 +196,7 @@ async def remove_tags(visit: Visit) -> web.StreamResponse:
     short = visit.services.room.is_short()
 
     def work(connection: Connection) -> dict[str, Any]:
-        seen = demanded(connection, visit, Right.DELETE_TAGS)
+        seen = visit.demand(connection, Right.DELETE_TAGS)
         found = seen.repository
         if form.get("sure") == "yes":
             for name in names:
@@ -226,14 +218,15 @@ async def remove_tags(visit: Visit) -> web.StreamResponse:
     assert isinstance(seen, Seen)
     if form.get("sure") != "yes":
         return visit.render("remove_tags.html", names=names, **values)
-    return visit.redirect(repository_path(seen.repository, "/tags"), note="removed")
+    shown = query_with(visit.request.query, page="").rstrip("?")  # its page may be gone
+    return visit.redirect(repository_path(seen.repository, f"/tags{shown}"), note="removed")
 
 
 async def remove_untagged(visit: Visit) -> web.StreamResponse:
     await visit.form()
 
     def work(connection: Connection) -> Repository:
-        found = demanded(connection, visit, Right.DELETE_TAGS).repository
+        found = visit.demand(connection, Right.DELETE_TAGS).repository
         edits.remove_untagged(connection, visit.caller, found.namespace, found.name)
         return found
 

@@ -39,7 +39,7 @@ async def login(visit: Visit) -> web.StreamResponse:
     if account.has_codes:
         ticket = services.second_step.ticket(account)
         return visit.render("code.html", ticket=ticket, next=after, wrong="")
-    visit.sign_in(await services.workers.run(services.logins.open_session, account))
+    await visit.open_session(account)
     return visit.redirect(after)
 
 
@@ -65,7 +65,7 @@ async def give_code(visit: Visit) -> web.StreamResponse:
         return refuse(visit, "login.html", error, name="", next=after)
     except (WrongCode, TooManyAttempts) as error:
         return refuse(visit, "code.html", error, ticket=ticket, next=after)
-    visit.sign_in(await services.workers.run(services.logins.open_session, account))
+    await visit.open_session(account)
     return visit.redirect(after)
 
 
@@ -133,10 +133,10 @@ async def sign_up(visit: Visit) -> web.StreamResponse:
         return _sign_up_page(visit, status=400, field_name=field, wrong=error.message, **given)
     if not account.is_active:
         return visit.redirect("/login", note="approval")
-    visit.sign_in(await services.workers.run(services.logins.open_session, account))
+    await visit.open_session(account)
     if account.email:
         await ask_to_confirm(visit, account)
-    return visit.redirect("/", note="welcome")
+    return visit.redirect("/", note="captain" if account.is_admin else "welcome")
 
 
 async def ask_to_confirm(visit: Visit, account: Account) -> None:

@@ -8,9 +8,10 @@ from sqlalchemy import Connection
 
 from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.permissions import OrgRole
+from sampan.hub.exchange import Paging
 from sampan.hub.repositories import catalog
 from sampan.hub.web.pages import static_file
-from sampan.hub.web.visit import Part, Visit, local_path
+from sampan.hub.web.visit import Visit, local_path
 
 KEEP_S = 7 * 24 * 3600
 _PER_PAGE = 20
@@ -35,7 +36,7 @@ async def _dashboard(visit: Visit) -> web.StreamResponse:
         )
         return {
             "repositories": found.repositories,
-            "part": Part(asked.page, asked.size, found.count),
+            "part": Paging(asked.page, asked.size, found.count),
             "starred": catalog.starred(connection, visit.caller, limit=8).repositories,
             "organisations": organisations.of_account(connection, account.id),
         }
@@ -56,7 +57,7 @@ async def explore(visit: Visit) -> web.StreamResponse:
         words=words,
         sort=order,
         repositories=found.repositories,
-        part=Part(asked.page, asked.size, found.count),
+        part=Paging(asked.page, asked.size, found.count),
     )
 
 
@@ -79,7 +80,7 @@ async def namespace(visit: Visit) -> web.StreamResponse:
             "role": role,
             "owns": role is OrgRole.OWNER,
             "repositories": found.repositories,
-            "part": Part(asked.page, asked.size, found.count),
+            "part": Paging(asked.page, asked.size, found.count),
         }
 
     return visit.render("namespace.html", tab="repositories", **await visit.read(work))

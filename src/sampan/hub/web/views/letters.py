@@ -56,11 +56,7 @@ def _write_letter(connection: Connection, writer: Writer, account: Account) -> L
     return writer.new_password(account, secret)
 
 
-async def show_password(visit: Visit) -> web.StreamResponse:
-    return await _password_page(visit)
-
-
-async def _password_page(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
+async def show_password(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
     secret = visit.text("secret")
     account = await visit.read(lambda c: links.find_account(c, links.PASSWORD, secret))
     return visit.render(
@@ -75,7 +71,7 @@ async def set_password(visit: Visit) -> web.StreamResponse:
     try:
         check_password(wanted, name=account.name)
     except InvalidArgument as error:
-        return await _password_page(visit, status=400, wrong=error.message)
+        return await show_password(visit, status=400, wrong=error.message)
     hashed = await services.workers.run(services.passwords.hash, wanted)
     await visit.write(lambda connection: links.set_new_password(connection, secret, hashed))
     return visit.redirect("/login", note="new-password")

@@ -18,13 +18,7 @@ from sampan.hub.web.visit import Visit
 OFFERED = (Scope.READ, Scope.WRITE)
 
 
-async def show(visit: Visit) -> web.StreamResponse:
-    return await _page(visit)
-
-
-async def _page(
-    visit: Visit, *, status: int = 200, wrong: str = "", made: str = ""
-) -> web.Response:
+async def show(visit: Visit, *, status: int = 200, wrong: str = "", made: str = "") -> web.Response:
     def work(connection: Connection) -> dict[str, Any]:
         found, _ = enter(connection, visit, as_owner=True)
         listed, _ = tokens.list_tokens(connection, found)
@@ -64,9 +58,9 @@ async def create(visit: Visit) -> web.StreamResponse:
         return value
 
     try:
-        return await _page(visit, made=await visit.write(work))
+        return await show(visit, made=await visit.write(work))
     except InvalidArgument as error:
-        return await _page(visit, status=400, wrong=error.message)
+        return await show(visit, status=400, wrong=error.message)
 
 
 async def _change(visit: Visit, token_id: str, **changes: Any) -> Organisation:

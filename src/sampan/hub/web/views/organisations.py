@@ -13,15 +13,34 @@ from sampan.hub.accounts.names import OFFICIAL
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.plans import Holdings, holdings_of
-from sampan.hub.automation.handover import WouldStop, change_rights
-from sampan.hub.web.views.handover import ask, read_answer
-from sampan.hub.web.visit import Visit
+from sampan.hub.automation.handover import Answer, WouldStop, change_member, change_rights
+from sampan.hub.web.visit import TOKEN_FIELD, Visit
 
 ROLES = {
     OrgRole.OWNER: "Owner: everything",
     OrgRole.EDITOR: "Editor: makes and changes repositories",
     OrgRole.MEMBER: "Member: what teams give",
 }
+
+
+def read_answer(form: dict[str, str]) -> Answer:
+    given = form.get("automation", "")
+    return Answer(given) if given in set(Answer) else Answer.ASK
+
+
+def ask(
+    visit: Visit, form: dict[str, str], error: WouldStop, title: str, path: str
+) -> web.Response:
+    """Answer with the list and the same form once more, whose buttons say what becomes of it."""
+    given = {name: value for name, value in form.items() if name != TOKEN_FIELD}
+    return visit.render(
+        "handover.html",
+        title=title,
+        path=path,
+        given=given,
+        stopping=error.stopping,
+        tokens=error.tokens,
+    )
 
 
 def enter(
@@ -40,13 +59,14 @@ async def show_new(visit: Visit) -> web.StreamResponse:
 async def create(visit: Visit) -> web.StreamResponse:
     form, account = await visit.form(), visit.account()
     name, full_name = form.get("name", "").lower(), form.get("full_name", "")
+
+    def work(connection: Connection) -> None:
+        if name == OFFICIAL and not account.is_admin:
+            raise InvalidArgument(f"only administrators make the organisation {OFFICIAL}")
+        organisations.create(connection, name, owner=account, full_name=full_name)
+
     try:
-        _check_official(name, account)
-        await visit.write(
-            lambda connection: organisations.create(
-                connection, name, owner=account, full_name=full_name
-            )
-        )
+        await visit.write(work)
     except (InvalidArgument, AlreadyExists) as error:
         return visit.render(
             "new_organisation.html",
@@ -56,15 +76,6 @@ async def create(visit: Visit) -> web.StreamResponse:
             wrong=error.message,
         )
     return visit.redirect(f"/u/{name}", note="organisation")
-
-
-def _check_official(name: str, account: users.Account) -> None:
-    if name == OFFICIAL and not account.is_admin:
-        raise InvalidArgument(f"only administrators make the organisation {OFFICIAL}")
-
-
-async def show_members(visit: Visit) -> web.StreamResponse:
-    return await show_members_page(visit)
 
 
 async def show_members_page(
@@ -79,13 +90,13 @@ async def show_members_page(
 
     def work(connection: Connection) -> dict[str, Any]:
         found, owns = enter(connection, visit)
-        unguarded = organisations.list_unguarded if found.needs_codes else _nobody
+        unguarded = organisations.list_unguarded(connection, found.id) if found.needs_codes else ()
         return {
             "organisation": found,
             "owner": found,
             "owns": owns,
             "members": organisations.list_members(connection, found.id),
-            "unguarded": unguarded(connection, found.id),
+            "unguarded": unguarded,
             "invited": invitations.list_invitations(connection, found) if owns else [],
             "teams": teams.list_teams(connection, found.id),
         }
@@ -104,25 +115,14 @@ async def show_members_page(
     )
 
 
-def _nobody(_connection: Connection, _organisation_id: int) -> frozenset[str]:
-    return frozenset()
-
-
 async def set_member(visit: Visit) -> web.StreamResponse:
     form = await visit.form()
     name = form.get("member", "").lower()
 
     def work(connection: Connection) -> str:
         found, _ = enter(connection, visit, as_owner=True)
-        account = users.get(connection, name)
-        if form.get("role") == "none":
-            change = partial(organisations.remove_member, connection, found, account)
-        else:
-            role = _role(form.get("role", ""))
-            change = partial(organisations.set_member, connection, found, account, role)
-        change_rights(
-            connection, change, read_answer(form), namespace_id=found.id, holder=account.name
-        )
+        role = None if form.get("role") == "none" else invitations.check_role(form.get("role", ""))
+        change_member(connection, found, name, role, read_answer(form))
         return found.name
 
     try:
@@ -135,18 +135,7 @@ async def set_member(visit: Visit) -> web.StreamResponse:
     return visit.redirect(f"/u/{organisation}/members", note="member")
 
 
-def _role(text: str) -> OrgRole:
-    try:
-        return OrgRole(text)
-    except ValueError:
-        raise InvalidArgument("choose a role: owner, editor or member") from None
-
-
-async def show_settings(visit: Visit) -> web.StreamResponse:
-    return await _settings_page(visit)
-
-
-async def _settings_page(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
+async def show_settings(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
     plan = visit.services.plan
 
     def work(connection: Connection) -> tuple[Organisation, Holdings]:
@@ -214,14 +203,14 @@ async def remove(visit: Visit) -> web.StreamResponse:
     try:
         await visit.write(work)
     except (InvalidArgument, Conflict, NotFound) as error:
-        return await _settings_page(visit, status=400, wrong=error.message)
+        return await show_settings(visit, status=400, wrong=error.message)
     return visit.redirect("/", note="removed")
 
 
 ROUTES = (
     ("GET", "/organisations/new", show_new),
     ("POST", "/organisations/new", create),
-    ("GET", "/u/{name}/members", show_members),
+    ("GET", "/u/{name}/members", show_members_page),
     ("POST", "/u/{name}/members", set_member),
     ("GET", "/u/{name}/settings", show_settings),
     ("POST", "/u/{name}/settings", save),

@@ -7,23 +7,44 @@ from sqlalchemy import Connection
 
 from sampan.errors import DataLoss
 from sampan.hub.accounts.permissions import Right
-from sampan.hub.accounts.standing import Seen, see
+from sampan.hub.accounts.standing import Seen
+from sampan.hub.exchange import Paging
 from sampan.hub.repositories import attached, catalog, edits, tags
 from sampan.hub.repositories.history import Step, history
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import releases
 from sampan.hub.web.pages import repository_path
-from sampan.hub.web.tabs import tabs_for
-from sampan.hub.web.visit import Part, Visit
+from sampan.hub.web.visit import Visit
+from sampan.lib.dataclass import dataclass
 
 TAGS_PER_PAGE = 25
 CONFIG_MOST_BYTES = 1 << 20
 SORTS = {"newest": "Newest", "oldest": "Oldest", "name": "A to Z", "-name": "Z to A"}
 
 
-def seen_by(connection: Connection, visit: Visit) -> Seen:
-    """Raises RepositoryNotFound."""
-    return see(connection, visit.caller, visit.text("namespace"), visit.text("repository"))
+@dataclass(frozen=True, slots=True)
+class Tab:
+    """`tail` follows the repository's address."""
+
+    key: str
+    title: str
+    tail: str
+    needs: Right = Right.PULL
+
+
+REPOSITORY_TABS: tuple[Tab, ...] = (
+    Tab("overview", "Overview", ""),
+    Tab("tags", "Tags", "/tags"),
+    Tab("builds", "Builds", "/builds", Right.EDIT),
+    Tab("webhooks", "Webhooks", "/webhooks", Right.EDIT),
+    Tab("sharing", "Collaborators", "/collaborators", Right.EDIT),
+    Tab("rules", "Rules", "/rules", Right.EDIT),
+    Tab("settings", "Settings", "/settings", Right.EDIT),
+)
+
+
+def tabs_for(seen: Seen, tabs: tuple[Tab, ...] = REPOSITORY_TABS) -> list[Tab]:
+    return [tab for tab in tabs if seen.may(tab.needs)]
 
 
 def frame(connection: Connection, visit: Visit, seen: Seen, tab: str) -> dict[str, Any]:
@@ -50,7 +71,7 @@ def shown_name(seen: Seen) -> str:
 
 async def overview(visit: Visit) -> web.StreamResponse:
     def work(connection: Connection) -> dict[str, Any]:
-        seen = seen_by(connection, visit)
+        seen = visit.see(connection)
         newest, count = tags.list_tags(connection, seen.repository.id, limit=6, attached=False)
         return {
             **frame(connection, visit, seen, "overview"),
@@ -68,7 +89,7 @@ async def show_tags(visit: Visit) -> web.StreamResponse:
     only_attached = visit.query("attached") == "1"
 
     def work(connection: Connection) -> dict[str, Any]:
-        seen = seen_by(connection, visit)
+        seen = visit.see(connection)
         found, count = tags.list_tags(
             connection,
             seen.repository.id,
@@ -85,7 +106,7 @@ async def show_tags(visit: Visit) -> web.StreamResponse:
             "beside": attached.of_tags(connection, seen.repository.id, found),
             "others": others,
             "only_attached": only_attached,
-            "part": Part(asked.page, asked.size, count),
+            "part": Paging(asked.page, asked.size, count),
             "untagged": len(releases.list_untagged(connection, seen.repository.id)),
         }
 
@@ -97,7 +118,7 @@ async def show_tag(visit: Visit) -> web.StreamResponse:
     wanted, chosen = visit.text("tag"), visit.query("platform")
 
     def work(connection: Connection) -> dict[str, Any]:
-        seen = seen_by(connection, visit)
+        seen = visit.see(connection)
         tag = tags.get_tag(connection, seen.repository.id, seen.repository.path, wanted)
         platform = next((each for each in tag.platforms if each.digest == chosen), None)
         platform = platform or (tag.platforms[0] if tag.platforms else None)
@@ -137,7 +158,7 @@ async def star(visit: Visit) -> web.StreamResponse:
     visit.account()
 
     def work(connection: Connection) -> Seen:
-        seen = seen_by(connection, visit)
+        seen = visit.see(connection)
         found = seen.repository
         edits.set_star(
             connection, visit.caller, found.namespace, found.name, on=form.get("on") == "yes"

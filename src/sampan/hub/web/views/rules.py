@@ -10,10 +10,10 @@ from sampan.errors import InvalidArgument
 from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.standing import Seen
+from sampan.hub.exchange import describe_error
 from sampan.hub.tidying import rules, tidier
 from sampan.hub.tidying.retention import BadRule, Retention, check
 from sampan.hub.web.pages import repository_path
-from sampan.hub.web.views.editing import demanded
 from sampan.hub.web.views.repository import frame
 from sampan.hub.web.visit import Visit
 
@@ -50,17 +50,9 @@ def write_seen(rule: Retention) -> str:
     return msgspec.json.encode(rule).decode()
 
 
-def _complain(error: InvalidArgument) -> str:
-    return f"{error.message} ({error.hint})" if error.hint else error.message
-
-
-async def show(visit: Visit) -> web.StreamResponse:
-    return await _page(visit)
-
-
-async def _page(visit: Visit, *, status: int = 200, **more: Any) -> web.Response:
+async def show(visit: Visit, *, status: int = 200, **more: Any) -> web.Response:
     def work(connection: Connection) -> dict[str, Any]:
-        seen = demanded(connection, visit)
+        seen = visit.demand(connection)
         found = seen.repository
         own = rules.retention_of(connection, found.id)
         inherited = rules.namespace_retention(connection, found.namespace)
@@ -87,7 +79,7 @@ async def save_immutable(visit: Visit) -> web.StreamResponse:
     given: dict[str, Any] = {"immutable": " ".join(patterns), "field_name": "immutable"}
 
     def work(connection: Connection) -> tuple[Seen, list[str] | None]:
-        seen = demanded(connection, visit)
+        seen = visit.demand(connection)
         if patterns and form.get("seen") != given["immutable"]:
             return seen, rules.list_fitting(connection, seen.repository.id, patterns)
         rules.set_immutable(connection, seen.repository.id, patterns)
@@ -96,9 +88,9 @@ async def save_immutable(visit: Visit) -> web.StreamResponse:
     try:
         seen, fitting = await visit.write(work)
     except InvalidArgument as error:
-        return await _page(visit, status=400, wrong=_complain(error), **given)
+        return await show(visit, status=400, wrong=describe_error(error), **given)
     if fitting is not None:
-        return await _page(visit, fitting=fitting, **given)
+        return await show(visit, fitting=fitting, **given)
     return visit.redirect(repository_path(seen.repository, "/rules"), note="saved")
 
 
@@ -109,16 +101,16 @@ async def save_retention(visit: Visit) -> web.StreamResponse:
     try:
         rule = None if action == "remove" else read_rule(form)
     except InvalidArgument as error:
-        return await _page(
+        return await show(
             visit,
             status=400,
-            wrong=_complain(error),
+            wrong=describe_error(error),
             rule=show_rule(None) | form,
             field_name="newest",
         )
 
     def work(connection: Connection) -> tuple[Seen, Any]:
-        seen = demanded(connection, visit)
+        seen = visit.demand(connection)
         if rule is not None and not is_seen(form, rule):
             return seen, tidier.preview(connection, seen.repository.id, rule)
         rules.set_retention(connection, seen.repository.id, rule)
@@ -127,15 +119,11 @@ async def save_retention(visit: Visit) -> web.StreamResponse:
     seen, decisions = await visit.write(work)
     if rule is not None and decisions is not None:
         shown: dict[str, Any] = {"rule": show_rule(None) | form, "seen_rule": write_seen(rule)}
-        return await _page(visit, decisions=decisions, **shown)
+        return await show(visit, decisions=decisions, **shown)
     return visit.redirect(repository_path(seen.repository, "/rules"), note="saved")
 
 
-async def show_namespace(visit: Visit) -> web.StreamResponse:
-    return await _namespace_page(visit)
-
-
-async def _namespace_page(visit: Visit, *, status: int = 200, **more: Any) -> web.Response:
+async def show_namespace(visit: Visit, *, status: int = 200, **more: Any) -> web.Response:
     name = visit.text("name")
     visit.account()
 
@@ -165,8 +153,8 @@ async def save_namespace(visit: Visit) -> web.StreamResponse:
     try:
         rule = None if action == "remove" else read_rule(form)
     except InvalidArgument as error:
-        return await _namespace_page(
-            visit, status=400, wrong=_complain(error), rule=show_rule(None) | form
+        return await show_namespace(
+            visit, status=400, wrong=describe_error(error), rule=show_rule(None) | form
         )
 
     def work(connection: Connection) -> dict[str, Any] | None:
@@ -179,7 +167,7 @@ async def save_namespace(visit: Visit) -> web.StreamResponse:
     decisions = await visit.write(work)
     if rule is not None and decisions is not None:
         shown: dict[str, Any] = {"rule": show_rule(None) | form, "seen_rule": write_seen(rule)}
-        return await _namespace_page(visit, decisions=decisions, **shown)
+        return await show_namespace(visit, decisions=decisions, **shown)
     return visit.redirect(f"/u/{name}/rules", note="saved")
 
 

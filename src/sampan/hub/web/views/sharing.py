@@ -10,7 +10,6 @@ from sampan.hub.accounts import organisations, teams, users
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.db.schema import ORGANISATION
 from sampan.hub.web.pages import repository_path
-from sampan.hub.web.views.editing import demanded
 from sampan.hub.web.views.repository import frame
 from sampan.hub.web.visit import Visit
 
@@ -21,15 +20,9 @@ ROLES = {
 }
 
 
-async def show(visit: Visit) -> web.StreamResponse:
-    return await _page(visit)
-
-
-async def _page(
-    visit: Visit, *, status: int = 200, wrong: str = "", name: str = ""
-) -> web.Response:
+async def show(visit: Visit, *, status: int = 200, wrong: str = "", name: str = "") -> web.Response:
     def work(connection: Connection) -> dict[str, Any]:
-        seen = demanded(connection, visit)
+        seen = visit.demand(connection)
         found = seen.repository
         owned_by_org = found.kind == ORGANISATION
         return {
@@ -51,7 +44,7 @@ async def set_person(visit: Visit) -> web.StreamResponse:
     name = form.get("name", "").lower()
 
     def work(connection: Connection) -> str:
-        seen = demanded(connection, visit)
+        seen = visit.demand(connection)
         account = users.get(connection, name)
         role = _role(form.get("role", ""))
         teams.set_collaborator(connection, seen.repository.id, account, role)
@@ -60,7 +53,7 @@ async def set_person(visit: Visit) -> web.StreamResponse:
     try:
         path = await visit.write(work)
     except (users.UserNotFound, Conflict) as error:
-        return await _page(visit, status=400, wrong=error.message, name=name)
+        return await show(visit, status=400, wrong=error.message, name=name)
     return visit.redirect(path, note="saved")
 
 
@@ -68,7 +61,7 @@ async def set_team(visit: Visit) -> web.StreamResponse:
     form = await visit.form()
 
     def work(connection: Connection) -> str:
-        seen = demanded(connection, visit)
+        seen = visit.demand(connection)
         found = organisations.find(connection, seen.repository.namespace)
         if found is None:
             raise NotFound("teams belong to organisations")

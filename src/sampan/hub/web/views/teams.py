@@ -12,11 +12,7 @@ from sampan.hub.web.views.organisations import enter
 from sampan.hub.web.visit import Visit
 
 
-async def show_all(visit: Visit) -> web.StreamResponse:
-    return await _page(visit)
-
-
-async def _page(
+async def show_all(
     visit: Visit, *, status: int = 200, wrong: str = "", given: str = ""
 ) -> web.Response:
     def work(connection: Connection) -> dict[str, Any]:
@@ -42,15 +38,11 @@ async def create(visit: Visit) -> web.StreamResponse:
     try:
         path = await visit.write(work)
     except (InvalidArgument, AlreadyExists) as error:
-        return await _page(visit, status=400, wrong=error.message, given=name)
+        return await show_all(visit, status=400, wrong=error.message, given=name)
     return visit.redirect(path, note="saved")
 
 
-async def show(visit: Visit) -> web.StreamResponse:
-    return await _team_page(visit)
-
-
-async def _team_page(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
+async def show(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
     def work(connection: Connection) -> dict[str, Any]:
         found, owns = enter(connection, visit)
         team = teams.get(connection, found, visit.text("team"))
@@ -84,7 +76,7 @@ async def set_member(visit: Visit) -> web.StreamResponse:
     try:
         path = await visit.write(work)
     except (users.UserNotFound, MemberNotFound) as error:
-        return await _team_page(visit, status=400, wrong=error.message)
+        return await show(visit, status=400, wrong=error.message)
     return visit.redirect(path, note="saved")
 
 

@@ -18,13 +18,7 @@ SCOPES = {
 }
 
 
-async def show(visit: Visit) -> web.StreamResponse:
-    return await _page(visit)
-
-
-async def _page(
-    visit: Visit, *, status: int = 200, wrong: str = "", made: str = ""
-) -> web.Response:
+async def show(visit: Visit, *, status: int = 200, wrong: str = "", made: str = "") -> web.Response:
     account = visit.account()
     found, _, _ = await visit.read(
         lambda connection: access_tokens.list_tokens(connection, account.id, limit=500)
@@ -58,8 +52,8 @@ async def create(visit: Visit) -> web.StreamResponse:
             )
         )
     except InvalidArgument as error:
-        return await _page(visit, status=400, wrong=error.message)
-    return await _page(visit, made=value)
+        return await show(visit, status=400, wrong=error.message)
+    return await show(visit, made=value)
 
 
 def end_ns(days: str) -> int | None:

@@ -16,11 +16,11 @@ from sampan.hub.automation.rights import may_act, name_webhook_holder
 from sampan.hub.automation.service import Automation
 from sampan.hub.automation.webhooks import deliveries, hooks
 from sampan.hub.automation.webhooks.hooks import Webhook, WebhookNotFound
+from sampan.hub.exchange import Paging
 from sampan.hub.web.pages import repository_path
 from sampan.hub.web.routes import SiteRoute
-from sampan.hub.web.views.editing import demanded
 from sampan.hub.web.views.repository import frame
-from sampan.hub.web.visit import Part, Visit
+from sampan.hub.web.visit import Visit
 
 DELIVERIES_PER_PAGE = 20
 _BASE = "/r/{namespace}/{repository}/webhooks"
@@ -39,7 +39,7 @@ def _number(visit: Visit, name: str) -> int:
 
 def _found(connection: Connection, visit: Visit) -> tuple[dict[str, Any], Webhook]:
     """What the page's head needs, and the webhook of the path."""
-    seen = demanded(connection, visit)
+    seen = visit.demand(connection)
     found = hooks.get(connection, seen.repository.id, _number(visit, "id"))
     return frame(connection, visit, seen, "webhooks"), found
 
@@ -62,10 +62,7 @@ class WebhookPages:
             ("POST", one + "/deliveries/{delivery}/replay", self.replay),
         )
 
-    async def show_all(self, visit: Visit) -> web.StreamResponse:
-        return await self._list(visit)
-
-    async def _list(
+    async def show_all(
         self,
         visit: Visit,
         *,
@@ -76,7 +73,7 @@ class WebhookPages:
         given: dict[str, str] | None = None,
     ) -> web.Response:
         def work(connection: Connection) -> dict[str, Any]:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             listed = hooks.list_webhooks(connection, seen.repository.id)
             last = {each.id: deliveries.list_deliveries(connection, each.id, limit=1)[0]
                     for each in listed}  # fmt: skip
@@ -108,7 +105,7 @@ class WebhookPages:
         given = {"name": form.get("name", ""), "url": form.get("url", "")}
 
         def work(connection: Connection) -> tuple[Webhook, str]:
-            seen = demanded(connection, visit)
+            seen = visit.demand(connection)
             return hooks.create(
                 connection,
                 seen.repository.id,
@@ -120,13 +117,10 @@ class WebhookPages:
         try:
             made, secret = await visit.write(work)
         except (InvalidArgument, AlreadyExists, Conflict) as error:
-            return await self._list(visit, status=400, wrong=error.message, given=given)
-        return await self._list(visit, made=made, secret=secret)
+            return await self.show_all(visit, status=400, wrong=error.message, given=given)
+        return await self.show_all(visit, made=made, secret=secret)
 
-    async def show(self, visit: Visit) -> web.StreamResponse:
-        return await self._page(visit)
-
-    async def _page(self, visit: Visit, *, secret: str = "") -> web.Response:
+    async def show(self, visit: Visit, *, secret: str = "") -> web.Response:
         asked = visit.part(DELIVERIES_PER_PAGE)
 
         def work(connection: Connection) -> dict[str, Any]:
@@ -136,7 +130,7 @@ class WebhookPages:
             )
             attempts = deliveries.list_attempts(connection, [each.id for each in listed])
             last = {key: each[-1] for key, each in attempts.items() if each}
-            part = Part(asked.page, asked.size, count)
+            part = Paging(asked.page, asked.size, count)
             return {
                 **values,
                 "hook": found,
@@ -168,7 +162,7 @@ class WebhookPages:
             _, found = _found(connection, visit)
             return hooks.renew_secret(connection, found, self._automation.sealer)
 
-        return await self._page(visit, secret=await visit.write(work))
+        return await self.show(visit, secret=await visit.write(work))
 
     async def remove(self, visit: Visit) -> web.StreamResponse:
         await visit.form()

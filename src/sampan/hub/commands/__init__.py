@@ -1,0 +1,1 @@
+"""The commands below `sampan hub`; they work on the database, with or without a running hub."""
