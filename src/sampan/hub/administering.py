@@ -116,7 +116,10 @@ def make_organisation_parser(show: Show = show_plainly) -> argparse.ArgumentPars
 
 def _add_size(verb: argparse.ArgumentParser) -> None:
     verb.add_argument(
-        "quota", type=_quota, metavar="SIZE", help="like 20g; `default`: the hub's; `unlimited`"
+        "quota",
+        type=_parse_quota,
+        metavar="SIZE",
+        help="like 20g; `default`: the hub's; `unlimited`",
     )
 
 
@@ -145,14 +148,15 @@ def _invite(given: argparse.Namespace, database: Database) -> None:
         sys.stdout.write(f"{email}\t{base}/invitation/{secret}\n")
 
 
-def _quota(text: str) -> int | None:
-    """As in the table of namespaces."""
+def _parse_quota(text: str) -> int | None:
+    """Parse a quota into its value in the table of namespaces."""
     if text == "default":
         return None
     return plans.UNLIMITED if text == "unlimited" else size_bytes(text)
 
 
 def run(parser: argparse.ArgumentParser, words: list[str]) -> int:
+    """Parse the words, open the database, run the chosen action, and return the exit status."""
     try:
         given = parser.parse_args(words)
         database = open_database(_find_hub(build(given), given.action), Workers())
@@ -171,6 +175,7 @@ def run(parser: argparse.ArgumentParser, words: list[str]) -> int:
 
 
 def _find_hub(config: Config, action: Action) -> Config:
+    """Return `config` if its hub exists or `action` may create it. Raises NotFound."""
     if action is not _add_user:
         check_hub_exists(config)
     elif not config.has_database():
@@ -178,7 +183,7 @@ def _find_hub(config: Config, action: Action) -> Config:
     return config
 
 
-def _password(given: argparse.Namespace) -> str:
+def _read_password(given: argparse.Namespace) -> str:
     if given.password_stdin:
         text = sys.stdin.readline().rstrip("\r\n")
     elif sys.stdin.isatty():
@@ -232,14 +237,14 @@ def _make_token(given: argparse.Namespace, database: Database) -> None:
 
 
 def _add_user(given: argparse.Namespace, database: Database) -> None:
-    hashed = Passwords().hash(_password(given))
+    hashed = Passwords().hash(_read_password(given))
     values = {"password_hash": hashed, "email": given.email, "is_admin": given.admin}
     database.write_now(lambda connection: users.create(connection, given.name, **values))
     sys.stdout.write(f"{given.name}\n")
 
 
 def _set_password(given: argparse.Namespace, database: Database) -> None:
-    hashed = Passwords().hash(_password(given))
+    hashed = Passwords().hash(_read_password(given))
     database.write_now(lambda c: users.set_password(c, users.get(c, given.name).id, hashed))
     sys.stdout.write(f"{given.name}\n")
 

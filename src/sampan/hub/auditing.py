@@ -17,7 +17,7 @@ LOOK_EVERY_S = 1.0
 
 
 def audit_entry(words: list[str]) -> int:
-    """Returns the exit status."""
+    """Run `sampan hub audit` and return its exit status."""
     return administering.run(make_audit_parser(), words)
 
 

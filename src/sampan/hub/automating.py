@@ -1,4 +1,4 @@
-"""Webhooks and automated builds of one hub: made from its configuration, with their faces."""
+"""Make webhooks, automated builds and replication from the hub's configuration."""
 
 import os
 from pathlib import Path
@@ -41,7 +41,7 @@ COPY_LIFE_S = 12 * 3600  # of one layer, at most
 
 
 class _BuildTokens:
-    """See work.Tokens."""
+    """Signs the registry tokens of automated builds: see work.py."""
 
     def __init__(self, signer: Signer) -> None:
         self._signer = signer
@@ -59,7 +59,7 @@ class _BuildTokens:
 
 
 def make_copies(config: Config, database: Database, signer: Signer) -> Runner:
-    """Copies to and from other registries."""
+    """Make the runner of copies to and from other registries."""
 
     def make_token(account: str, repository: str, actions: str) -> str:
         grant = Grant(REPOSITORY, repository, tuple(actions.split(",")))

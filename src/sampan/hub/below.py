@@ -1,4 +1,4 @@
-"""A hub below a path: `--public-url https://example.org/hub`.
+"""Routing for a hub below a path (`--public-url https://example.org/hub`), and for late routes.
 
     proxy keeps the path     GET /hub/explore ---.
     proxy cuts it off        GET /explore --------`--> the same handler, which sees /explore
@@ -25,7 +25,7 @@ Found = tuple[UrlMappingMatchInfo | None, set[str]]
 
 
 class Elsewhere(AbstractResource):
-    """Everything below `path` that the routes before it don't have is looked up in `router`."""
+    """Looks up in `router` all requests below `path` that earlier routes don't match."""
 
     def __init__(self, path: str, router: web.UrlDispatcher) -> None:
         super().__init__()
@@ -61,7 +61,7 @@ class Elsewhere(AbstractResource):
 
 
 class Later(Elsewhere):
-    """`routes` take what the application's own don't, once `open` was called."""
+    """Routes that are added while the hub already answers; requests wait until `open` is called."""
 
     def __init__(self) -> None:
         self.routes = web.UrlDispatcher()
@@ -86,12 +86,12 @@ class PathTaken(InvalidArgument):
 
 
 def put_below(path: str, html: str) -> str:
-    """The links of a page to its own site."""
+    """Put `path` before a page's links to its own site."""
     return _LINK.sub(rf"\1{path}/", html) if path else html
 
 
 def strip(path: str, url: URL) -> URL | None:
-    """What is asked for, without the path; None where it isn't below it."""
+    """Return the URL without the leading `path`; None if it isn't below that."""
     asked = url.raw_path
     if asked != path and not asked.startswith(path + "/"):
         return None
@@ -100,7 +100,7 @@ def strip(path: str, url: URL) -> URL | None:
 
 
 class _Below(Elsewhere):
-    """All that the application has, once more below the path."""
+    """Serves all routes of the application once more below the path."""
 
     async def resolve(self, request: web.Request) -> Found:
         rest = strip(self.canonical, request.rel_url)
@@ -112,9 +112,9 @@ class _Below(Elsewhere):
 def serve_below(
     application: web.Application, path: str, resources: Iterable[AbstractResource]
 ) -> None:
-    """Comes after all routes, which `resources` are.
+    """Serve all `resources` below the path, too; call it after all routes are added.
 
-    Raises PathTaken where a proxy's answer could mean two pages.
+    Raises PathTaken if the hub has routes that begin like the path.
     """
     first = path.split("/")[1]
     for resource in resources:
@@ -124,7 +124,7 @@ def serve_below(
 
 
 def middleware(path: str) -> "Callable[..., Awaitable[web.StreamResponse]]":
-    """Handlers then see paths as if the hub were at the host's root."""
+    """Make a middleware that shows handlers each path as if the hub were at the host's root."""
 
     @web.middleware
     async def see_plainly(request: web.Request, handler: Handler) -> web.StreamResponse:

@@ -14,7 +14,7 @@ from sampan.hub import (
 
 
 def list_flags(words: list[str]) -> list[tuple[str, str]]:
-    """Name and help of the long flags that may follow `sampan hub WORDS`."""
+    """Return name and help of the long flags that may follow `sampan hub WORDS`."""
     makers = {
         "audit": auditing.make_audit_parser,
         "copy": copying_commands.make_copy_parser,

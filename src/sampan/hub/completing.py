@@ -22,7 +22,7 @@ from sampan.lib.tasks import TaskGroup
 
 @dataclass(frozen=True, slots=True)
 class Rest:
-    """Made by `make_rest`; the other methods belong to the event loop."""
+    """The parts of a hub besides the registry. Its methods belong to the event loop."""
 
     faces: Faces
     automation: Automation
@@ -35,12 +35,12 @@ class Rest:
         self.faces.add_to(router)
 
     def start(self, tasks: TaskGroup) -> None:
-        """What every hub does for itself."""
+        """Start the background work that every hub does for itself."""
         tasks.create_task(self.watch.read_reports())
         self.guard.log_ins.start(tasks)
 
     def start_jobs(self, tasks: TaskGroup) -> None:
-        """What one of several hubs does for all."""
+        """Start the background work that one of several hubs does for all."""
         tasks.create_task(self.watch.scan())
         tasks.create_task(self.copies.run())
         self.guard.log_ins.start_jobs(tasks)

@@ -116,12 +116,12 @@ class Config:
 
     @property
     def path(self) -> str:
-        """Where the pages begin: "" for the host's root, else like `/hub`."""
+        """The path below which the pages are: "" for the host's root, else like `/hub`."""
         return urlsplit(self.url).path
 
     @property
     def registry(self) -> str:
-        """What the builder puts before names: an unspecified address is this machine for it."""
+        """The hub's HOST:PORT in the names of images that the build engine pushes."""
         if self.builder_registry:
             return self.builder_registry
         host = self.url.partition("://")[2].partition("/")[0]
@@ -136,7 +136,7 @@ class Config:
 
     @property
     def login_settings(self) -> Logins:
-        """Read from the file. Raises InvalidArgument."""
+        """The content of logins.toml, read anew. Raises InvalidArgument."""
         path = Path(self.logins) if self.logins else self.root / FILE
         return load_logins(path, must_exist=bool(self.logins))
 
@@ -149,7 +149,7 @@ class Config:
         )
 
     def has_database(self) -> bool:
-        """Whether there is a hub already; of a database elsewhere only its server knows."""
+        """Return whether the hub exists already; assumed for a database outside the root."""
         return bool(self.database_url) or Path(self.database.removeprefix("sqlite:///")).exists()
 
     @property
@@ -158,7 +158,7 @@ class Config:
 
 
 def duration_s(text: str) -> int:
-    """`90`, `90s`, `15m`, `24h`, `7d`."""
+    """Parse a duration like `90`, `90s`, `15m`, `24h` or `7d` into seconds."""
     number, unit = (text[:-1], text[-1]) if text[-1:] in UNITS_S else (text, "s")
     if not (number.isascii() and number.isdecimal()):
         raise argparse.ArgumentTypeError(f"{text!r} is no duration: write 90s, 15m, 24h or 7d")
@@ -166,7 +166,7 @@ def duration_s(text: str) -> int:
 
 
 def size_bytes(text: str) -> int:
-    """`500m`, `20g` (binary units); 0 for unlimited."""
+    """Parse a size like `500m` or `20g`, in binary units."""
     try:
         return parse_size_bytes(text)
     except ValueError as error:
@@ -187,7 +187,9 @@ class _Parser(argparse.ArgumentParser):
 def make_parser(
     program: str, description: str, usage: str | None = None
 ) -> argparse.ArgumentParser:
-    """One that raises BadUsage. Flags are named like Config's fields."""
+    """Make a parser that raises BadUsage. Its flags are named like the fields of the
+    configuration.
+    """
     return _Parser(
         prog=program,
         allow_abbrev=False,
@@ -305,7 +307,7 @@ def add_storage_flags(found: argparse.ArgumentParser, *, has_blobs: bool = True)
 
 
 def build(given: argparse.Namespace) -> Config:
-    """What was given over the defaults. Raises InvalidArgument naming what is wrong."""
+    """Make the configuration from parsed flags and defaults. Raises BadUsage."""
     names = {field.name for field in fields(Config)}
     values = {key: value for key, value in vars(given).items() if key in names}
     values = {key: tuple(each) if isinstance(each, list) else each for key, each in values.items()}
@@ -315,7 +317,7 @@ def build(given: argparse.Namespace) -> Config:
 
 
 def check_hub_exists(config: Config) -> None:
-    """For commands that only make sense on a hub: a mistyped root must not become a new one."""
+    """Raise NotFound if the root has no hub: a mistyped root mustn't become a new one."""
     if not config.has_database():
         raise NotFound(f"no hub in {config.root}")
 

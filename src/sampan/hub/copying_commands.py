@@ -22,7 +22,7 @@ from sampan.hub.db.engine import Database
 
 
 def copy_entry(words: list[str], show: Show = show_plainly) -> int:
-    """Returns the exit status."""
+    """Run `sampan hub copy` and return its exit status. `show` formats listings."""
     return administering.run(make_copy_parser(show), words)
 
 

@@ -42,7 +42,7 @@ _STATUS: tuple[tuple[type[SampanError], int, str], ...] = (
 
 @dataclass(frozen=True, slots=True)
 class Paging:
-    """A page of a list; what the template's pager needs."""
+    """One page of a list of `count` items; pages are numbered from 1."""
 
     page: int
     size: int
@@ -62,7 +62,7 @@ class Paging:
 
     @property
     def numbers(self) -> list[int]:
-        """Pages to lead to: the first, the last and those around this one; 0 for a gap."""
+        """The pages to link to: the first, the last and those around this one; 0 marks a gap."""
         near = range(self.page - 2, self.page + 3)
         shown = sorted({1, self.last, *(each for each in near if 1 <= each <= self.last)})
         found = [1]

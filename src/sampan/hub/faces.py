@@ -1,6 +1,6 @@
-"""Everything that people and tools see besides the registry: accounts, tokens, API, pages.
+"""Join the HTTP API and the web pages with the services that they use.
 
-Made by completing.py from the parts that the whole hub shares, while the registry already answers.
+completing.py makes them while the registry already answers.
 """
 
 from collections.abc import Awaitable, Callable
@@ -30,7 +30,7 @@ API_VERSION = "2.0"
 
 
 class Faces:
-    """`endpoints` and `views` are those of other parts: they go before the general ones."""
+    """The HTTP API and the web pages of one hub."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class Faces:
         self._site = Site(self.services, (*views, *log_ins.make_views()))
 
     async def may_look(self, request: web.Request) -> bool:
-        """At figures of the whole hub: administrators, by whatever token."""
+        """Return whether the caller may read /metrics: an administrator, with any token."""
         caller = await caller_of(request, self.services)
         return caller.account is not None and caller.account.is_admin
 
@@ -87,7 +87,7 @@ class Faces:
         router.add_routes(self._site.routes())
 
     def add_last(self, router: web.UrlDispatcher) -> None:
-        """After every other route: pages that don't exist."""
+        """Add the page for unknown paths; call it after all other routes are added."""
         router.add_get("/{path:(?!v[12](?:/|$)).*}", self._site.not_found)
 
     async def _describe(self, request: web.Request) -> web.Response:

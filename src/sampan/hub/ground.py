@@ -1,4 +1,4 @@
-"""What the registry, the pages and the background work of one hub share."""
+"""The resources that the registry, the pages and the background work of one hub share."""
 
 from pathlib import Path
 

@@ -1,6 +1,6 @@
-"""Who may do what at the registry of a hub with accounts: what its first request needs.
+"""Make the parts that check credentials and rights, which the registry's first request needs.
 
-Pages and the HTTP API (faces.py), which come a moment later, check with the same parts.
+The pages and the HTTP API (faces.py), which are loaded a moment later, use the same parts.
 """
 
 from typing import Self
@@ -23,7 +23,9 @@ DOORS = 8  # threads for logins and sign-ups, of which few hash at once (passwor
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Guard:
-    """`workers` are apart from others: passwords are slow on purpose."""
+    """The parts for authentication. `workers` are its own threads: passwords are slow on
+    purpose.
+    """
 
     log_ins: LogIns
     logins: Logins
@@ -36,7 +38,7 @@ class Guard:
 
     @classmethod
     def make(cls, config: Config, database: Database) -> Self:
-        """Blocks. Raises InvalidArgument for settings that can't be used."""
+        """Read the keys and settings. Blocks. Raises InvalidArgument for unusable settings."""
         log_ins = LogIns(config, database)
         signer = Signer(load_key(config.root / KEY_FILE))
         workers, passwords, throttle = Workers(DOORS), Passwords(), Throttle()

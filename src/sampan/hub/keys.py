@@ -1,6 +1,6 @@
-"""Hubs on one database have the same keys: else a token of one would be refused by the next.
+"""Check that hubs on one database have the same keys, so that each accepts the others' tokens.
 
-The database knows only fingerprints, of the first hub that came.
+The database holds only the fingerprints of the first hub's keys.
 """
 
 from hashlib import sha256
@@ -34,7 +34,7 @@ class OtherKey(Conflict):
 
 
 def check_keys(database: Database, root: Path) -> None:
-    """Once the files are there. Blocks. Raises OtherKey."""
+    """Record the keys' fingerprints, or compare them with the recorded ones. Raises OtherKey."""
 
     def work(connection: Connection) -> None:
         for name in (KEY_FILE, sealing.KEY_FILE):

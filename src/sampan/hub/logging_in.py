@@ -1,7 +1,4 @@
-"""The ways in besides the hub's own passwords, made from one file of settings.
-
-What isn't set isn't imported: a hub without them starts as before.
-"""
+"""Make mail, OpenID Connect and LDAP from logins.toml, importing only what is configured."""
 
 import ipaddress
 from functools import partial
@@ -34,7 +31,7 @@ ISSUER_MOST = 255
 
 
 class LogIns:
-    """Blocks while it is made. Raises InvalidArgument for settings that can't be used."""
+    """Mail and single sign-on. Blocks while it is made; raises InvalidArgument for bad settings."""
 
     def __init__(self, config: Config, database: Database) -> None:
         settings = config.login_settings
@@ -56,7 +53,7 @@ class LogIns:
         return self._door
 
     def make_views(self) -> "tuple[SiteRoute, ...]":
-        """The pages of the way through the company's own."""
+        """Return the routes for OpenID Connect, and give older linked logins the present issuer."""
         oidc = self._settings.oidc
         if not oidc:
             return ()
@@ -77,12 +74,12 @@ class LogIns:
         return Renewer(Provider(oidc), rules, self.sealer, self._database)
 
     def start(self, tasks: TaskGroup) -> None:
-        """Begin to send letters."""
+        """Start sending e-mail."""
         if self._outbox is not None:
             tasks.create_task(self._outbox.run())
 
     def start_jobs(self, tasks: TaskGroup) -> None:
-        """Begin to look who left the company."""
+        """Start checking at intervals for people who have left the company."""
         workers, complaint = Workers(1), "people not checked"
         if oidc := self._settings.oidc:
             check = partial(self.check_unseen, workers, oidc)
@@ -97,12 +94,12 @@ class LogIns:
                 tasks.create_task(repeat(rest, every_s=HOUR_S, complaint=complaint))
 
     async def check_unseen(self, workers: Workers, oidc: Oidc) -> None:
-        """Ask the company's page about people who don't come; let the unknown rest."""
+        """Ask the OpenID provider about absent people, and suspend those unseen for too long."""
         await self._make_renewer(oidc).ask_again()
         await self._let_rest(workers, OIDC, oidc.again_days)
 
     async def _let_rest(self, workers: Workers, provider: str, days: int) -> None:
-        """Let accounts rest whose owners weren't seen for so long, and write to them before."""
+        """Suspend the accounts of people unseen for `days`, and warn others by e-mail before."""
         if not days:
             return
 
@@ -116,7 +113,7 @@ class LogIns:
 
 
 def _spell(issuer: str) -> str:
-    """As links keep it."""
+    """Normalise an issuer's URL as linked logins store it."""
     return issuer.rstrip("/")[:ISSUER_MOST]
 
 
@@ -128,7 +125,7 @@ def make_door(ldap: Ldap, teams: tuple[TeamRule, ...], database: Database) -> Di
 
 
 def _check_address(config: Config) -> None:
-    """Letters have links: to an address that others can open."""
+    """Refuse mail settings without an address of the hub that links in e-mails can use."""
     host = config.address[0]
     try:
         reachable = not ipaddress.ip_address(host).is_unspecified

@@ -70,7 +70,7 @@ def _run(config: Config) -> int:
     os.umask(0o077)
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # two for each transfer
-    context = _tls(config)
+    context = _make_tls_context(config)
     config.root.mkdir(parents=True, exist_ok=True)
     with _claim(config.root), _bind(config) as listener:
         asyncio.run(_serve(config, listener, context))
@@ -79,7 +79,7 @@ def _run(config: Config) -> int:
 
 @contextmanager
 def _claim(root: Path) -> Iterator[None]:
-    """One hub per root. `hub gc` and `hub user` work beside it and don't need this."""
+    """Lock the root against a second hub; the other commands need no lock. Raises RootInUse."""
     descriptor = os.open(root / "hub.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -102,7 +102,7 @@ def _bind(config: Config) -> socket.socket:
         raise InvalidArgument(f"can't listen on {config.listen}: {reason}") from error
 
 
-def _tls(config: Config) -> ssl.SSLContext | None:
+def _make_tls_context(config: Config) -> ssl.SSLContext | None:
     if not config.tls_cert:
         return None
     # asyncio gives each connection two buffers of this size, by default of 256 KiB

@@ -47,7 +47,7 @@ async def everybody(_request: web.Request) -> bool:
 
 
 class Metrics:
-    """Belongs to the event loop."""
+    """Counts requests, and serves /healthz and /metrics. Belongs to the event loop."""
 
     def __init__(self, database: Database, root: Path, may_look: MayLook = everybody) -> None:
         self._database = database
@@ -59,12 +59,13 @@ class Metrics:
         self._started_s = time.time()
 
     def add_to(self, router: web.UrlDispatcher) -> None:
-        router.add_get("/healthz", self._health)
+        router.add_get("/healthz", self._show_health)
         router.add_get("/metrics", self._show)
 
     @web.middleware
     async def count(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        part, begin_s, code = _part(request), time.monotonic(), 500
+        """Count each request and its time; a middleware."""
+        part, begin_s, code = _name_part(request), time.monotonic(), 500
         self._active += 1
         try:
             response = await handler(request)
@@ -78,7 +79,7 @@ class Metrics:
             self._requests[part, request.method, code] += 1
             self._seconds[part] += time.monotonic() - begin_s
 
-    async def _health(self, _request: web.Request) -> web.Response:
+    async def _show_health(self, _request: web.Request) -> web.Response:
         try:
             await self._database.read(lambda connection: connection.execute(select(1)))
         except Unavailable:
@@ -93,14 +94,14 @@ class Metrics:
         if not allowed:
             challenge = {"WWW-Authenticate": 'Basic realm="sampan hub"'}
             return web.Response(status=401, text="for administrators\n", headers=challenge)
-        figures = await self._database.read(_figures)
+        figures = await self._database.read(_read_figures)
         figures["sampan_hub_disk_free_bytes"] = shutil.disk_usage(self._root).free
         figures["sampan_hub_requests_active"] = self._active
         figures["sampan_hub_start_time_seconds"] = self._started_s
-        text = "".join(self._lines(figures))
+        text = "".join(self._format_lines(figures))
         return web.Response(text=text, content_type="text/plain", charset="utf-8")
 
-    def _lines(self, figures: dict[str, float]) -> Iterator[str]:
+    def _format_lines(self, figures: dict[str, float]) -> Iterator[str]:
         for name, (kind, title) in _HELP.items():
             yield f"# HELP {name} {title}\n# TYPE {name} {kind}\n"
             if name == "sampan_hub_requests_total":
@@ -113,8 +114,8 @@ class Metrics:
                 yield f"{name} {figures[name]}\n"
 
 
-def _part(request: web.Request) -> str:
-    """Of few values, whatever is asked for."""
+def _name_part(request: web.Request) -> str:
+    """Return the label for a request's part of the hub: registry, api or pages."""
     resource = request.match_info.route.resource
     path = resource.canonical if resource else ""
     if path == "/v2" or path.startswith("/v2/{path"):
@@ -122,7 +123,7 @@ def _part(request: web.Request) -> str:
     return "api" if path.startswith(("/v1/", "/v2/", "/api/")) else "pages"
 
 
-def _figures(connection: Connection) -> dict[str, float]:
+def _read_figures(connection: Connection) -> dict[str, float]:
     def one(query: Select[Any]) -> float:
         return float(connection.execute(query).scalar_one() or 0)
 

@@ -1,14 +1,13 @@
-"""Who asks, when reverse proxies stand before the hub: `--trusted-proxy`.
+"""Find a request's real client behind reverse proxies: `--trusted-proxy`.
 
     browser 198.51.100.7 --> proxy A --> proxy B 10.0.0.2 --> hub
                              X-Forwarded-For: 198.51.100.7, A          Proto: https
                              X-Forwarded-Host: hub.example
 
-Every proxy appends the address that it was asked by, so only the right end of the list is to be
-believed: from there leftwards, addresses of trusted proxies are passed over, and the first other
-one is the caller's, whatever it may have written before it. A caller that isn't a trusted proxy
-itself is what it is: its headers count for nothing. The first that says X-Forwarded-Proto all the
-same is named in the log: it may be a proxy that the setting forgot. Pure but for the middlewares.
+Every proxy appends its client's address, so the list is read from the right: trusted proxies are
+skipped, and the first other address is the client's. Headers from a peer that isn't a trusted proxy
+are ignored. The first such peer that sends X-Forwarded-Proto is named in the log, since it may be a
+proxy that the setting forgot.
 """
 
 import ipaddress
@@ -37,7 +36,7 @@ _HOST = re.compile(r"([a-z0-9_.-]{1,255}|\[[0-9a-f:.]+\])(:\d{1,5})?")
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """`scheme` and `host` "": no proxy said which; `host` with a port, if it isn't the scheme's."""
+    """The client's address, and the scheme and host that it used; "" if no proxy reported them."""
 
     address: str
     scheme: str = ""
@@ -45,7 +44,7 @@ class Caller:
 
 
 def parse_address(text: str) -> Address | None:
-    """Also with a port (`1.2.3.4:80`, `[::1]:80`), which some proxies write."""
+    """Parse an IP address, also with a port (`[::1]:80`); None if it isn't one."""
     text = text.strip()
     if text.startswith("["):
         text = text[1:].partition("]")[0]
@@ -65,7 +64,7 @@ def caller_of(
     trusted: Sequence[Network],
     hosts: Sequence[str] = (),
 ) -> Caller:
-    """`forwarded`, `schemes` and `hosts` are the headers' entries, the proxies' own last."""
+    """Find the client from the entries of the X-Forwarded headers, the nearest proxy's last."""
     address = parse_address(peer)
     if address is None or not _is_in(address, trusted):
         return Caller(peer)
@@ -77,11 +76,15 @@ def caller_of(
         address, passed = found, passed + 1
         if not _is_in(found, trusted):
             break
-    return Caller(str(address), _said(schemes, passed, _SCHEME), _said(hosts, passed, _HOST))
+    return Caller(
+        str(address), _pick_entry(schemes, passed, _SCHEME), _pick_entry(hosts, passed, _HOST)
+    )
 
 
-def _said(entries: Sequence[str], passed: int, form: re.Pattern[str]) -> str:
-    """What was said by the proxy that the caller asked; a single one is that of all."""
+def _pick_entry(entries: Sequence[str], passed: int, form: re.Pattern[str]) -> str:
+    """Return the entry of the proxy that the client reached, or the last one; "" if it is
+    malformed.
+    """
     if not entries:
         return ""
     found = (entries[-passed] if 1 <= passed <= len(entries) else entries[-1]).lower()
@@ -92,21 +95,21 @@ def _is_in(address: Address, networks: Sequence[Network]) -> bool:
     return any(address in network for network in networks)
 
 
-def _entries(request: web.Request, name: str) -> list[str]:
-    """Of all headers of the name, in order."""
+def _list_entries(request: web.Request, name: str) -> list[str]:
+    """Return the comma-separated entries of all headers of this name, in order."""
     joined = ",".join(request.headers.getall(name, []))
     return [each.strip() for each in joined.split(",") if each.strip()]
 
 
 @web.middleware
 async def note_address(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """For the audit log. Comes after what finds out the caller's address."""
+    """Record the client's address for the audit log; a middleware after the one for proxies."""
     begin(request.remote or "")
     return await handler(request)
 
 
 def middleware(trusted: Sequence[Network]) -> "Callable[..., Awaitable[web.StreamResponse]]":
-    """Handlers then see in `request.remote`, `.scheme` and `.host` what the caller sees."""
+    """Make a middleware that sets `request.remote`, `.scheme` and `.host` to the client's."""
     has_warned = False
 
     @web.middleware
@@ -114,7 +117,7 @@ def middleware(trusted: Sequence[Network]) -> "Callable[..., Awaitable[web.Strea
         nonlocal has_warned
         peer = request.remote or ""
         names = (FORWARDED_FOR, FORWARDED_PROTO, FORWARDED_HOST)
-        callers, schemes, hosts = (_entries(request, name) for name in names)
+        callers, schemes, hosts = (_list_entries(request, name) for name in names)
         found = caller_of(peer, callers, schemes, trusted, hosts)
         if schemes and not (has_warned or found.scheme):
             has_warned = True

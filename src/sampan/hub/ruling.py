@@ -25,7 +25,7 @@ from sampan.hub.v2.repositories import find_id
 
 
 def rules_entry(words: list[str], show: Show = show_plainly) -> int:
-    """Returns the exit status."""
+    """Run `sampan hub rules` and return its exit status. `show` formats listings."""
     return administering.run(make_rules_parser(show), words)
 
 
@@ -79,7 +79,7 @@ def _list(given: argparse.Namespace, database: Database) -> None:
     print_items(given, columns, database.read_now(work))
 
 
-def _repository(connection: Connection, path: str) -> int:
+def _get_repository_id(connection: Connection, path: str) -> int:
     found = find_id(connection, path) if "/" in path else None
     if found is None:
         raise RepositoryNotFound(path)
@@ -99,7 +99,7 @@ def _set_retention(given: argparse.Namespace, database: Database) -> None:
 
     def work(connection: Connection) -> None:
         if "/" in given.path:
-            rules.set_retention(connection, _repository(connection, given.path), rule)
+            rules.set_retention(connection, _get_repository_id(connection, given.path), rule)
         elif not rules.set_namespace_retention(connection, given.path, rule):
             raise NamespaceNotFound(given.path)
 
@@ -116,7 +116,7 @@ def _set_immutable(given: argparse.Namespace, database: Database) -> None:
         raise BadUsage("give --tags PATTERN, or --none")
 
     def work(connection: Connection) -> int:
-        repository_id = _repository(connection, given.path)
+        repository_id = _get_repository_id(connection, given.path)
         rules.set_immutable(connection, repository_id, given.tags)
         return len(rules.list_fitting(connection, repository_id, given.tags))
 

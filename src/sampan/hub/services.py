@@ -1,4 +1,4 @@
-"""What the hub's faces (HTTP API, web pages) work with, in one frozen record."""
+"""The services that the HTTP API and the web pages use, in one frozen record."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from urllib.parse import urlsplit
@@ -22,11 +22,10 @@ from sampan.lib.workers import Workers
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Services:
-    """`collect_garbage` runs one collection and says in a line what it freed; `drop_uploads`
-    takes the bytes of uploads away whose repository was removed.
+    """The services. `collect_garbage` runs one collection and returns a line about it;
+    `drop_uploads` removes the files of uploads whose repository was deleted.
 
-    `public_url` is "" where the request's own address is told; `root_path` is where files are,
-    for the free space that administrators see.
+    `public_url` is "" if each request's own address is used; `root_path` is the hub's root folder.
     """
 
     database: Database
@@ -51,10 +50,10 @@ class Services:
         return self.public_url or f"{request.scheme}://{request.host}"
 
     def registry_host(self, request: web.BaseRequest) -> str:
-        """What stands before a repository's name in `docker pull`."""
+        """Return the host that stands before a repository's name in `docker pull`."""
         return self.base_url(request).partition("://")[2].partition("/")[0]
 
     @property
     def path(self) -> str:
-        """What stands before the pages' own paths: "" or like `/hub`."""
+        """The path below which the pages are: "" or like `/hub`."""
         return urlsplit(self.public_url).path

@@ -1,4 +1,4 @@
-"""All tables of the hub, and opening its database: what needs no web server around it."""
+"""List all tables of the hub, and open its database."""
 
 from sampan.hub import keys
 from sampan.hub.accounts import schema as accounts
@@ -23,7 +23,7 @@ PARTS: tuple[Part, ...] = (
 
 
 def open_database(config: Config, workers: Workers) -> Database:
-    """Connected and brought to this program's schema. Blocks."""
+    """Connect to the database and migrate it, creating the root if need be. Blocks."""
     config.root.mkdir(parents=True, exist_ok=True, mode=0o700)
     database = Database(config.database, workers)
     try:

@@ -1,4 +1,4 @@
-"""`sampan hub logins`: does what stands in logins.toml work? Asks each server, changes nothing."""
+"""`sampan hub logins`: try each server in logins.toml, without changing anything."""
 
 import argparse
 import asyncio
@@ -20,7 +20,7 @@ from sampan.hub.mail.letters import Letter
 
 
 def logins_entry(words: list[str]) -> int:
-    """Returns the exit status."""
+    """Run `sampan hub logins` and return its exit status."""
     return administering.run(make_logins_parser(), words)
 
 
@@ -34,7 +34,7 @@ def make_logins_parser() -> argparse.ArgumentParser:
 
 
 def _try_all(given: argparse.Namespace, database: Database) -> None:
-    """Raises the first failure."""
+    """Try each configured server, and raise the first failure."""
     settings: Logins = build(given).login_settings
     if not (settings.mail or settings.oidc or settings.ldap):
         raise InvalidArgument("there is no logins.toml, or nothing in it")
@@ -94,7 +94,7 @@ def _try_ldap(settings: Ldap, name: str, database: Database) -> None:
 
 
 def _show_teams(rules: Sequence[TeamRule], database: Database) -> None:
-    """Say how many people are in the teams: nobody, if the company names other groups or none."""
+    """Print how many people each mapped team has, which shows rules that match nobody."""
     there, members = database.read_now(lambda c: read_mapped_teams(c, rules))
     for rule in rules:
         held = sum(rule.team in theirs for theirs in members.values())

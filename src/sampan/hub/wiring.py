@@ -71,8 +71,8 @@ def _make_mirror(config: Config, database: Database, workers: Workers) -> "Mirro
 
 
 class Hub:
-    """`application` has the registry once the context is entered, and everything once `complete`
-    has returned: requests for the rest wait for that.
+    """One hub. `application` serves the registry once the context is entered; requests for the rest
+    wait until `complete` has returned.
     """
 
     _ground: Ground
@@ -134,7 +134,7 @@ class Hub:
             self.application.add_routes(self._guard.tokens.routes())
             if config.shared:
                 await workers.run(check_keys, database, config.root)
-        Registry(self._parts(self._access(), ground)).add_to(self.application)
+        Registry(self._make_parts(self._choose_access(), ground)).add_to(self.application)
         self.application.router.register_resource(self._later)
         undo.push_async_callback(shielded, pulls.flush, what="pull counts")
         self._tasks = await undo.enter_async_context(tasks_beside())
@@ -145,10 +145,7 @@ class Hub:
         self._tasks.create_task(flush(complaint="pull counts not written"))
 
     async def complete(self) -> None:
-        """Load what isn't the registry, and let requests for it in.
-
-        Raises InvalidArgument for settings that can't be used.
-        """
+        """Load everything besides the registry and start serving it. Raises InvalidArgument."""
         if self.is_complete:
             return
         router, rest = self._later.routes, None
@@ -178,7 +175,7 @@ class Hub:
         return make_rest(self._config, self._ground, guard, collect)
 
     def _start_jobs(self, rest: "Rest | None") -> None:
-        """What one of several hubs does for all."""
+        """Start the background jobs; of several hubs on one database only one runs them."""
         ground = self._ground
 
         def start(group: TaskGroup) -> None:
@@ -193,13 +190,13 @@ class Hub:
         self._tasks.create_task(repeat(clear, every_s=HOUR_S, complaint="old uploads not removed"))
         self._tasks.create_task(take_turns(Turn(ground.database, JOBS), ground.workers, start))
 
-    def _access(self) -> Access:
+    def _choose_access(self) -> Access:
         if self._guard is not None:
             return self._guard.access
         log.warning(fields("no accounts: whoever connects may do everything"))
         return AllowAll()
 
-    def _parts(self, access: Access, ground: Ground) -> Parts:
+    def _make_parts(self, access: Access, ground: Ground) -> Parts:
         config, database, workers = self._config, ground.database, ground.workers
         sweep = SweepLock(config.root / "sweep.lock", database)
         return Parts(
@@ -224,7 +221,7 @@ class Hub:
         )
 
     async def _relieve(self, ground: Ground) -> None:
-        """On a short disk, what people removed goes within minutes."""
+        """Collect released content each minute while the disk is short."""
 
         def look() -> None:
             if ground.room.is_short():
@@ -238,7 +235,7 @@ class Hub:
         )
 
     def _tidy(self, ground: Ground) -> Collected:
-        """Old entries of the log, tags by rule, then what nothing leads to."""
+        """Prune the audit log, apply retention rules, then collect garbage."""
         if age_s := self._config.audit_age_s:
             before_ns = time.time_ns() - age_s * 10**9
             ground.database.write_now(lambda connection: prune(connection, before_ns))
@@ -246,7 +243,9 @@ class Hub:
         return ground.collector.collect()
 
     async def _collect(self, ground: Ground) -> None:
-        """At intervals; the first one after a random share, so that restarts don't pile up."""
+        """Call `_tidy` at intervals, first after a random share of one, so that restarts don't pile
+        up.
+        """
         interval_s = self._config.gc_interval_s
         if not interval_s:
             return

@@ -1,1 +1,1 @@
-"""Who may do what: accounts, organisations, teams, secrets, sessions and the one decision."""
+"""Accounts, organisations, teams, credentials, sessions, and the permissions that follow."""

@@ -66,7 +66,7 @@ class BeyondCeiling(Denied):
         super().__init__(f"an access token gives no other one {what} than its own")
 
 
-def _token(row: Row[Any]) -> AccessToken:
+def _make_token(row: Row[Any]) -> AccessToken:
     return make_record(AccessToken, row, scope=Scope(row.scope), limits=load(row.limits))
 
 
@@ -80,11 +80,11 @@ def create(
     ceiling: str = "",
     repositories: Sequence[str] = (),
 ) -> tuple[AccessToken, str]:
-    """The token, and its value: the only time that anybody sees it.
+    """Create a token and return it with its value, which can't be read again later.
 
-    `ceiling` is the id of the token that asks for it, "" for a password or a session; without an
-    end of its own the new one then ends with that. `repositories`: what it is for, as paths with
-    *; none for all. Raises BadName, BeyondCeiling, TokenNotFound.
+    `ceiling` is the id of the token that makes the request ("" for a password or a session): the
+    new token gets at most its scope, and by default its expiry. `repositories` limits the token to
+    these paths, which may contain *. Raises BadName, BeyondCeiling, TokenNotFound.
     """
     label = check_label(label)
     now = now_ns()
@@ -126,6 +126,7 @@ def _check_ceiling(maker: AccessToken, scope: Scope, expires_ns: int | None) -> 
 
 
 def check_label(label: str) -> str:
+    """Return the label with its blanks normalised. Raises BadName."""
     label = " ".join(label.split())
     if not 1 <= len(label) <= LABEL_MOST:
         raise BadName("token_label", f"a description of 1 to {LABEL_MOST} characters is needed")
@@ -133,7 +134,7 @@ def check_label(label: str) -> str:
 
 
 def get(connection: Connection, account_id: int, token_id: str) -> AccessToken:
-    """Raises TokenNotFound, also for somebody else's."""
+    """Raises TokenNotFound, also for another account's token."""
     row = connection.execute(
         select(access_tokens).where(
             access_tokens.c.id == token_id, access_tokens.c.account_id == account_id
@@ -141,13 +142,13 @@ def get(connection: Connection, account_id: int, token_id: str) -> AccessToken:
     ).first()
     if row is None:
         raise TokenNotFound
-    return _token(row)
+    return _make_token(row)
 
 
 def list_tokens(
     connection: Connection, account_id: int, *, limit: int = 100, offset: int = 0
 ) -> tuple[list[AccessToken], int, int]:
-    """One page, newest first; how many there are; how many of them are on."""
+    """Return one page of tokens, newest first, the number of all, and the number of usable ones."""
     mine = access_tokens.c.account_id == account_id
     rows = connection.execute(
         select(access_tokens)
@@ -156,7 +157,7 @@ def list_tokens(
         .limit(limit)
         .offset(offset)
     )
-    found = [_token(row) for row in rows]
+    found = [_make_token(row) for row in rows]
     count = select(func.count()).select_from(access_tokens).where(mine)
     active = count.where(
         access_tokens.c.is_active,
@@ -174,7 +175,10 @@ def edit(
     is_active: bool | None = None,
     ceiling: str = "",
 ) -> AccessToken:
-    """`ceiling` as in `create`. Raises TokenNotFound, BadName, BeyondCeiling."""
+    """Rename or switch a token; switching it off also switches off the tokens that it made.
+
+    `ceiling` is as in `create`. Raises TokenNotFound, BadName, BeyondCeiling.
+    """
     found = get(connection, account_id, token_id)
     if ceiling and is_active and not found.is_active:
         _check_ceiling(get(connection, account_id, ceiling), found.scope, found.expires_ns)
@@ -191,14 +195,14 @@ def edit(
     if is_active is False:
         connection.execute(
             update(access_tokens)
-            .where(access_tokens.c.id.in_(_made_by(token_id)))
+            .where(access_tokens.c.id.in_(_select_made_by(token_id)))
             .values(is_active=False)
         )
     return get(connection, account_id, token_id)
 
 
-def _made_by(token_id: str) -> Select[tuple[str]]:
-    """The ids of those that the token made, and that these made."""
+def _select_made_by(token_id: str) -> Select[tuple[str]]:
+    """Select the ids of the tokens that this token made, directly or through others."""
     made = select(access_tokens.c.id).where(access_tokens.c.maker_id == token_id)
     every = made.cte("made", recursive=True)
     return select(
@@ -209,18 +213,18 @@ def _made_by(token_id: str) -> Select[tuple[str]]:
 
 
 def remove(connection: Connection, account_id: int, token_id: str) -> None:
-    """With all that it made (the table's rule). Raises TokenNotFound."""
+    """Delete a token, and with it all tokens that it made. Raises TokenNotFound."""
     _note(connection, "token.delete", account_id, get(connection, account_id, token_id).label)
     connection.execute(delete(access_tokens).where(access_tokens.c.id == token_id))
 
 
 def find(connection: Connection, value: str) -> AccessToken | None:
-    """Find the token of this value, whether it opens anything or not."""
+    """Find the token with this value, even if it is expired or switched off."""
     return _find(connection, access_tokens.c.fingerprint == fingerprint(value))
 
 
 def find_valid(connection: Connection, value: str) -> AccessToken | None:
-    """Find the token of this value, if it opens anything now."""
+    """Find the token with this value, unless it is expired or switched off."""
     return _check_valid(find(connection, value))
 
 
@@ -230,7 +234,7 @@ def find_valid_id(connection: Connection, token_id: str) -> AccessToken | None:
 
 def _find(connection: Connection, wanted: ColumnElement[bool]) -> AccessToken | None:
     row = connection.execute(select(access_tokens).where(wanted)).first()
-    return _token(row) if row is not None else None
+    return _make_token(row) if row is not None else None
 
 
 def _check_valid(token: AccessToken | None) -> AccessToken | None:
@@ -238,7 +242,7 @@ def _check_valid(token: AccessToken | None) -> AccessToken | None:
 
 
 def note_use(connection: Connection, token_id: str) -> None:
-    """Exact to a minute."""
+    """Record that the token was used now, at most once a minute."""
     old = access_tokens.c.used_ns.is_(None) | (access_tokens.c.used_ns < now_ns() - USED_STEP_NS)
     mine = (access_tokens.c.id == token_id) & old
     connection.execute(update(access_tokens).where(mine).values(used_ns=now_ns()))

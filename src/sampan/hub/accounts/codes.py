@@ -45,14 +45,14 @@ class NoCodes(Conflict):
 
 
 class Codes:
-    """Every method runs inside the caller's transaction. `clock` is seconds since the epoch."""
+    """Sets up and checks two-factor codes, in the caller's transaction. `clock` is Unix time."""
 
     def __init__(self, sealer: Sealer, *, clock: Callable[[], float] = time.time) -> None:
         self._sealer = sealer
         self._clock = clock
 
     def begin(self, connection: Connection, account: Account) -> str:
-        """The secret that isn't on yet, in base32: the same until it is. Raises Conflict."""
+        """Return a base32 secret for the phone, the same one until `turn_on`. Raises Conflict."""
         if account.has_codes:
             raise Conflict("two-factor codes are on already")
         mine = second_factors.c.account_id == account.id
@@ -66,8 +66,8 @@ class Codes:
         return secret
 
     def turn_on(self, connection: Connection, account: Account, code: str) -> list[str]:
-        """The recovery codes. Raises WrongCode."""
-        if account.has_codes or not self._fits(connection, account.id, code):
+        """Require codes from now on, end the sessions, return recovery codes. Raises WrongCode."""
+        if account.has_codes or not self._use_code(connection, account.id, code):
             raise WrongCode
         mine = second_factors.c.account_id == account.id
         connection.execute(update(second_factors).where(mine).values(is_on=True))
@@ -76,8 +76,8 @@ class Codes:
         return self._make_recovery_codes(connection, account.id)
 
     def check(self, connection: Connection, account: Account, code: str) -> None:
-        """Raises WrongCode. What was right once isn't again."""
-        if self._fits(connection, account.id, code):
+        """Accept a current code or a recovery code, each only once. Raises WrongCode."""
+        if self._use_code(connection, account.id, code):
             return
         spoken = "".join(code.lower().replace("-", "").split())
         mine = recovery_codes.c.account_id == account.id
@@ -88,7 +88,7 @@ class Codes:
         note(connection, "user.codes.recovery", account.name, left=left.scalar_one())
 
     def renew_recovery_codes(self, connection: Connection, account: Account) -> list[str]:
-        """The older ones count no more. Raises NoCodes."""
+        """Replace the recovery codes and return the new ones. Raises NoCodes."""
         if not account.has_codes:
             raise NoCodes(account.name)
         note(connection, "user.codes.renewed", account.name)
@@ -107,15 +107,15 @@ class Codes:
         return made
 
     def _open(self, sealed: str) -> str:
-        """Empty after the loss of sealing.key: recovery codes still let in."""
+        """Unseal a secret; return "" after the loss of sealing.key, so that recovery codes work."""
         try:
             return self._sealer.open(sealed)
         except DataLoss as error:
             log.error(fields("codes can't be checked", reason=error.message))
             return ""
 
-    def _fits(self, connection: Connection, account_id: int, code: str) -> bool:
-        """Also notes the step that it is of."""
+    def _use_code(self, connection: Connection, account_id: int, code: str) -> bool:
+        """Return whether the code is current and unused, and if so mark it as used."""
         code = "".join(code.split())
         mine = second_factors.c.account_id == account_id
         row = connection.execute(select(second_factors).where(mine)).first()
@@ -145,7 +145,7 @@ def count_recovery_codes(connection: Connection, account_id: int) -> int:
 
 
 def turn_off(connection: Connection, account: Account) -> None:
-    """By the account itself or by an administrator, as the log tells. Raises NoCodes."""
+    """Delete the account's secret and recovery codes, and end its sessions. Raises NoCodes."""
     mine = second_factors.c.account_id == account.id
     gone = connection.execute(delete(second_factors).where(mine)).rowcount
     connection.execute(delete(recovery_codes).where(recovery_codes.c.account_id == account.id))

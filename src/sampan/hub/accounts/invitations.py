@@ -28,7 +28,7 @@ from sampan.lib.dataclass import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Invited:
-    """What an invitation is to; `organisation` "" for the hub alone."""
+    """An invitation with its organisation's name, which is "" for an invitation to the hub."""
 
     link: Link
     organisation: str
@@ -54,7 +54,9 @@ def invite(
     role: str = OrgRole.MEMBER.value,
     team: str = "",
 ) -> str:
-    """The link's secret, in the place of an older one. Raises BadName, TeamNotFound."""
+    """Create an invitation, replacing an older one, and return the secret of its link. Raises
+    BadName, TeamNotFound.
+    """
     if not check_email(email):
         raise BadName("email", "an e-mail address is needed")
     if organisation and team:
@@ -84,13 +86,13 @@ def renew(connection: Connection, link: Link) -> str:
 
 
 def _describe_inviter() -> dict[str, str]:
-    """Return who asks: a name, "" for a command, and the access token's id without dashes."""
+    """Return the caller's name ("" for a command) and access token id, as link columns."""
     asker = current()
     return {"inviter": asker.name, "stamp": asker.token_id.replace("-", "")}
 
 
-def _holds(connection: Connection, link: Link, organisation: str) -> bool:
-    """Whether the inviter could make this invitation now."""
+def _is_valid(connection: Connection, link: Link, organisation: str) -> bool:
+    """Return whether the inviter could still make this invitation."""
     if not link.inviter:
         return True
     if link.stamp:
@@ -118,7 +120,7 @@ def check_role(role: str) -> OrgRole:
 
 
 def list_invitations(connection: Connection, organisation: Organisation | None) -> list[Link]:
-    """Return those that hold and that nobody has taken up, newest first."""
+    """Return the invitations that are valid and not accepted yet, newest first."""
     wanted = organisation.id if organisation else None
     rows = connection.execute(
         select(login_links)
@@ -131,7 +133,7 @@ def list_invitations(connection: Connection, organisation: Organisation | None) 
     )
     name = organisation.name if organisation else ""
     found = (make_record(Link, row) for row in rows)
-    return [link for link in found if _holds(connection, link, name)]
+    return [link for link in found if _is_valid(connection, link, name)]
 
 
 def get(connection: Connection, invitation_id: str) -> Invited:
@@ -140,16 +142,16 @@ def get(connection: Connection, invitation_id: str) -> Invited:
     row = connection.execute(select(login_links).where(mine)).first()
     if row is None:
         raise InvitationNotFound
-    return _invited(connection, make_record(Link, row))
+    return _add_organisation(connection, make_record(Link, row))
 
 
-def _invited(connection: Connection, link: Link) -> Invited:
+def _add_organisation(connection: Connection, link: Link) -> Invited:
     name = select(namespaces.c.name).where(namespaces.c.id == link.organisation_id)
     return Invited(link, connection.execute(name).scalar() or "")
 
 
 def withdraw(connection: Connection, invitation_id: str, organisation: Organisation | None) -> None:
-    """One to `organisation`. Raises InvitationNotFound."""
+    """Delete an invitation to this organisation (None: to the hub). Raises InvitationNotFound."""
     found = get(connection, invitation_id)
     if found.link.organisation_id != (organisation.id if organisation else None):
         raise InvitationNotFound
@@ -159,15 +161,17 @@ def withdraw(connection: Connection, invitation_id: str, organisation: Organisat
 
 
 def find(connection: Connection, secret: str) -> Invited:
-    """Raises LinkOver, InviterGone."""
-    found = _invited(connection, links.find(connection, INVITATION, secret))
-    if not _holds(connection, found.link, found.organisation):
+    """Return the valid invitation with this secret. Raises LinkOver, InviterGone."""
+    found = _add_organisation(connection, links.find(connection, INVITATION, secret))
+    if not _is_valid(connection, found.link, found.organisation):
         raise InviterGone(found.link.inviter)
     return found
 
 
 def accept(connection: Connection, secret: str, account: Account) -> str:
-    """Makes `account` a member; returns the organisation's name. Raises LinkOver, InviterGone."""
+    """Use up the invitation, add the account to its organisation and team, and return the
+    organisation's name. Raises LinkOver, InviterGone.
+    """
     found = find(connection, secret)
     links.remove(connection, INVITATION, secret)
     if not found.organisation:
@@ -181,5 +185,5 @@ def accept(connection: Connection, secret: str, account: Account) -> str:
 
 
 def split_addresses(text: str) -> Sequence[str]:
-    """As people paste them: between commas, semicolons, blanks or lines."""
+    """Split pasted e-mail addresses at commas, semicolons and blanks; drop repeats."""
     return list(dict.fromkeys(text.replace(",", " ").replace(";", " ").split()))

@@ -1,10 +1,10 @@
-"""What an access token is good for, where it isn't for all that its owner has. Pure.
+"""Limits of access tokens to some repositories. Pure.
 
     yard/app    repo:read      this repository
     yard/*      repo:write     all of the organisation, also new ones
 
-Elsewhere such a token is worth as much as none: public repositories can be read. It never
-administers: no settings, no removals, no other tokens.
+Elsewhere such a token can only read public repositories. It never administers: no settings, no
+removals, no other tokens.
 """
 
 import re
@@ -21,7 +21,9 @@ _PATH = re.compile(r"[a-z0-9]+(?:[-_.][a-z0-9]+)*/[a-z0-9._/*-]{1,200}")
 
 
 class Limit(msgspec.Struct, frozen=True):
-    """`path`: NAMESPACE/REPOSITORY, with * for any characters in the repository's name."""
+    """A scope for the repositories that match `path`: NAMESPACE/REPOSITORY, with * in the
+    latter.
+    """
 
     path: str
     scope: Scope
@@ -48,9 +50,9 @@ def load(stored: str | None) -> tuple[Limit, ...]:
 
 
 def scope_for(limits: Iterable[Limit], path: str) -> Scope:
-    """The largest that is given for a repository."""
+    """Return the largest scope that the limits give for a repository."""
     order = list(Scope)
-    given = [each.scope for each in limits if _matches(each.path, path)]
+    given = [each.scope for each in limits if _is_match(each.path, path)]
     return max(given, key=order.index, default=Scope.PUBLIC_READ)
 
 
@@ -59,9 +61,9 @@ def largest(limits: Iterable[Limit]) -> Scope:
 
 
 def like(path: str) -> str:
-    """For a LIKE with \\ as its escape."""
+    """Turn a path with * into a pattern for SQL's LIKE, with a backslash as its escape."""
     return path.replace("\\", "\\\\").replace("_", "\\_").replace("%", "\\%").replace("*", "%")
 
 
-def _matches(pattern: str, path: str) -> bool:
+def _is_match(pattern: str, path: str) -> bool:
     return bool(re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), path))

@@ -1,11 +1,10 @@
-"""Links that are good for one thing, once, for a while: the secret is in the address, its
-fingerprint in the database.
+"""One-time links that expire: the secret is in the URL, its fingerprint in the database.
 
-    confirm      that an e-mail address is the account's              3 days
-    password     sets a new password                                  1 hour
-    invitation   makes its finder a member, or lets them sign up      7 days
+    confirm      confirms an account's e-mail address              3 days
+    password     sets a new password                               1 hour
+    invitation   makes its holder a member, or lets them sign up   7 days
 
-One of an account dies with the account's stamp (a new password) and with its e-mail address.
+An account's links end when its e-mail address changes, a password link also with the password.
 """
 
 import uuid
@@ -46,7 +45,7 @@ class LinkOver(NotFound):
 
 
 def create(connection: Connection, kind: str, **values: object) -> str:
-    """The secret. Links that are over are cleared away."""
+    """Create a link and return its secret. Also deletes expired links."""
     now, secret = now_ns(), new_session_id()
     connection.execute(delete(login_links).where(login_links.c.expires_ns <= now))
     connection.execute(
@@ -63,7 +62,7 @@ def create(connection: Connection, kind: str, **values: object) -> str:
 
 
 def create_for(connection: Connection, kind: str, account: Account) -> str:
-    """In the place of older ones of this kind."""
+    """Create a link for the account, replacing its older ones of this kind; return the secret."""
     mine = (login_links.c.account_id == account.id) & (login_links.c.kind == kind)
     connection.execute(delete(login_links).where(mine))
     values = {"account_id": account.id, "stamp": account.stamp, "email": account.email}
@@ -71,7 +70,7 @@ def create_for(connection: Connection, kind: str, account: Account) -> str:
 
 
 def renew(connection: Connection, link: Link, **values: object) -> str:
-    """Give the link a new secret, which is returned, a new end and new `values`."""
+    """Give the link a new secret, expiry and `values`, and return the secret."""
     now, secret = now_ns(), new_session_id()
     connection.execute(
         update(login_links)
@@ -98,7 +97,7 @@ def find(connection: Connection, kind: str, secret: str) -> Link:
 
 
 def find_account(connection: Connection, kind: str, secret: str) -> Account:
-    """Whom the link is for. Raises LinkOver."""
+    """Return the account that a valid link is for. Raises LinkOver."""
     link = find(connection, kind, secret)
     account = find_by_id(connection, link.account_id) if link.account_id else None
     if account is None or account.email != link.email:
@@ -116,7 +115,7 @@ def remove(connection: Connection, kind: str, secret: str) -> None:
 
 
 def confirm_address(connection: Connection, secret: str) -> Account:
-    """Raises LinkOver."""
+    """Use up a confirmation link and return its account. Raises LinkOver."""
     account = find_account(connection, CONFIRM, secret)
     remove(connection, CONFIRM, secret)
     set_confirmed(connection, account)
@@ -124,7 +123,7 @@ def confirm_address(connection: Connection, secret: str) -> Account:
 
 
 def set_confirmed(connection: Connection, account: Account) -> None:
-    """The account's address is its owner's. Idempotent."""
+    """Record that the account's present e-mail address is confirmed. Idempotent."""
     mine = confirmed_addresses.c.account_id == account.id
     connection.execute(delete(confirmed_addresses).where(mine))
     connection.execute(
@@ -140,7 +139,7 @@ def is_confirmed(connection: Connection, account: Account) -> bool:
 
 
 def set_new_password(connection: Connection, secret: str, password_hash: str) -> Account:
-    """Raises LinkOver."""
+    """Use up a password link, set the password, and return the account. Raises LinkOver."""
     account = find_account(connection, PASSWORD, secret)
     remove(connection, PASSWORD, secret)
     set_password(connection, account.id, password_hash)

@@ -147,12 +147,12 @@ _WITH_ISSUERS = (
 
 
 def add_logins(connection: Connection) -> None:
-    """A step of the accounts' schema."""
+    """Migrate: add the tables of links, two-factor codes and single sign-on."""
     for statement in _STATEMENTS:
         connection.exec_driver_sql(statement)
 
 
 def add_issuers(connection: Connection) -> None:
-    """A step of the accounts' schema. Which issuer it is the hub says (people.adopt_links)."""
+    """Migrate: make the issuer part of a linked login's key; people.adopt_links fills it in."""
     for statement in _WITH_ISSUERS:
         connection.exec_driver_sql(statement)

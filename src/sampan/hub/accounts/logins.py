@@ -41,7 +41,7 @@ REMEMBERED = 1000
 
 
 class WrongCredentials(Unauthenticated):
-    """`reason`: for who has a token that was right once."""
+    """A refused login. `reason` is given only for a token that was valid once."""
 
     def __init__(self, reason: str = "") -> None:
         super().__init__(reason or "incorrect username or password")
@@ -49,7 +49,7 @@ class WrongCredentials(Unauthenticated):
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """Somebody at the door. `address`: where they connect from; `url`: what they call us."""
+    """Credentials to check, the client's `address`, and the `url` at which it reached the hub."""
 
     name: str
     secret: str
@@ -58,17 +58,17 @@ class Attempt:
 
 
 class Directory(Protocol):
-    """The company's, which knows passwords that the hub doesn't (company/doors.py)."""
+    """An LDAP directory, which knows passwords that the hub doesn't."""
 
     def is_for(self, account: Account | None) -> bool:
-        """Whether it is asked, for an account or (None) for a name that has none here."""
+        """Return whether the directory is asked for this account (None: an unknown name)."""
 
     def check(self, name: str, password: str) -> Account | None:
-        """Whose password it is. Raises Unavailable, or Unauthenticated with a reason."""
+        """Return the account if the password is right. Raises Unavailable, Unauthenticated."""
 
 
 class Logins:
-    """Blocking, thread-safe: run it in worker threads."""
+    """Checks credentials and issues sessions and tokens. Blocking and thread-safe."""
 
     def __init__(
         self,
@@ -94,17 +94,19 @@ class Logins:
         self._turns: WeakValueDictionary[str, threading.Lock] = WeakValueDictionary()  # by name
 
     def check(self, attempt: Attempt) -> Caller:
-        """Raises WrongCredentials, TooManyAttempts, CodeNeeded."""
+        """Return the caller for a password or an access token; refuse the password of an account
+        with two-factor codes. Raises WrongCredentials, TooManyAttempts, CodeNeeded.
+        """
         caller = self.check_first(attempt)
-        if caller.scope is None and _account(caller).has_codes:
+        if caller.scope is None and _get_account(caller).has_codes:
             raise CodeNeeded
         return caller
 
     def check_first(self, attempt: Attempt) -> Caller:
-        """The same for who asks for the code next. Raises WrongCredentials, TooManyAttempts."""
-        name = self._name(attempt.name.strip().lower())
+        """Like `check`, but leave asking for a two-factor code to the caller."""
+        name = self._resolve_name(attempt.name.strip().lower())
         if attempt.secret.startswith((TOKEN_PREFIX, ORGANISATION_PREFIX)):
-            caller = self._by_token(name, attempt.secret)
+            caller = self._find_by_token(name, attempt.secret)
             if caller is not None:
                 return caller  # 256 random bits aren't guessed: no throttle in a token's way
             if reason := self._explain(name, attempt):
@@ -113,13 +115,13 @@ class Logins:
                 raise WrongCredentials(reason)
         found = self._find(name)
         mark = self._mark(name, attempt.secret, found.stamp if found else "")
-        if found is not None and found.is_active and self._remembers(mark):
+        if found is not None and found.is_active and self._is_remembered(mark):
             return Caller(found)
         with self._lock:
             turn = self._turns.setdefault(name, threading.Lock())
         # one at a time for an account: guesses side by side would all pass the throttle
         with turn:
-            if found is not None and found.is_active and self._remembers(mark):
+            if found is not None and found.is_active and self._is_remembered(mark):
                 return Caller(found)  # whoever had the turn before came with the same secret
             self._throttle.check(name, attempt.address)
             found = self._let_in(found, name, attempt.secret)
@@ -140,14 +142,14 @@ class Logins:
         return self._database.read_now(lambda c: explain_refusal(c, name, attempt.secret, url))
 
     def check_password(self, attempt: Attempt) -> Account:
-        """Like `check_first`, but a token won't do."""
+        """Like `check_first`, but refuse access tokens."""
         caller = self.check_first(attempt)
         if caller.account is None or caller.scope is not None:
             raise WrongCredentials
         return caller.account
 
     def open_session(self, account: Account, company_session: str = "") -> str:
-        """See sessions.py."""
+        """Record a login and return the id of a new browser session."""
 
         def work(connection: Connection) -> str:
             users.note_login(connection, account.id)
@@ -157,27 +159,27 @@ class Logins:
         return self._database.write_now(work)
 
     def note_login(self, caller: Caller) -> None:
-        """A program's, by API or `docker login`."""
+        """Write a program's login (API, `docker login`) to the audit log."""
         asker = Asker(current().address, caller.name, caller.token_id)
         self._database.write_now(lambda c: note(c, "user.login", caller.name, by=asker))
 
     def by_api_token(self, token: str) -> Caller:
         """Raises BadToken."""
-        return self._by_claims(self._signer.check_api(token))
+        return self._find_by_claims(self._signer.check_api(token))
 
     def by_refresh_token(self, token: str) -> Caller:
         """Raises BadToken."""
-        return self._by_claims(self._signer.check_refresh(token))
+        return self._find_by_claims(self._signer.check_refresh(token))
 
     def api_token(self, caller: Caller) -> str:
-        account = _account(caller)
+        account = _get_account(caller)
         return self._signer.api_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
     def refresh_token(self, caller: Caller) -> str:
-        account = _account(caller)
+        account = _get_account(caller)
         return self._signer.refresh_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
-    def _by_claims(self, claims: Claims) -> Caller:
+    def _find_by_claims(self, claims: Claims) -> Caller:
         stamp, _, token_id = claims.stamp.partition(":")
 
         def look(connection: Connection) -> Caller:
@@ -192,8 +194,8 @@ class Logins:
 
         return self._database.read_now(look)
 
-    def _name(self, given: str) -> str:
-        """An e-mail address that one account has stands for its name."""
+    def _resolve_name(self, given: str) -> str:
+        """Return the account name for what was typed: a name or an e-mail address."""
         if "@" not in given:
             return given
         found = self._database.read_now(lambda connection: users.find_by_email(connection, given))
@@ -202,7 +204,7 @@ class Logins:
     def _find(self, name: str) -> Account | None:
         return self._database.read_now(lambda connection: users.find(connection, name))
 
-    def _by_token(self, name: str, secret: str) -> Caller | None:
+    def _find_by_token(self, name: str, secret: str) -> Caller | None:
         found = self._database.read_now(
             lambda connection: find_caller(connection, name, secret=secret)
         )
@@ -211,14 +213,15 @@ class Logins:
         return found
 
     def _is_due(self, token: str) -> bool:
-        """Whether a use of the token is to be written down: once a minute, not each time."""
+        """Return True once a minute for each token, so that not every use is recorded."""
         mark = self._mark("used", token)
-        if self._remembers(mark):
+        if self._is_remembered(mark):
             return False
         self._remember(mark)
         return True
 
-    def _password_fits(self, account: Account | None, password: str) -> bool:
+    def _verify_password(self, account: Account | None, password: str) -> bool:
+        """Return whether the password is right and the account active; renew an old hash."""
         hashed = account.password_hash if account else None
         if not self._passwords.verify(hashed, password) or account is None or hashed is None:
             return False
@@ -230,17 +233,18 @@ class Logins:
         return account.is_active
 
     def _let_in(self, account: Account | None, name: str, password: str) -> Account | None:
-        """Whose password it is, by the hub or by the company's directory."""
-        if not (account and account.by_ldap) and self._password_fits(account, password):
+        """Return the account if the hub or the directory accepts the password."""
+        if not (account and account.by_ldap) and self._verify_password(account, password):
             return account
         if self._directory is None or not self._directory.is_for(account):
             return None
         return self._directory.check(name, password)
 
     def _mark(self, *parts: str) -> bytes:
+        """Hash the parts with this process's random key."""
         return hmac.new(self._key, "\0".join(parts).encode(), hashlib.sha256).digest()
 
-    def _remembers(self, mark: bytes) -> bool:
+    def _is_remembered(self, mark: bytes) -> bool:
         with self._lock:
             until_s = self._right.get(mark)
             return until_s is not None and until_s > self._clock()
@@ -252,7 +256,7 @@ class Logins:
                 self._right.popitem(last=False)
 
 
-def _account(caller: Caller) -> Account:
+def _get_account(caller: Caller) -> Account:
     if caller.account is None:
         raise WrongCredentials
     return caller.account

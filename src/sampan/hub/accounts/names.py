@@ -1,11 +1,11 @@
-"""What accounts, organisations, teams, repositories and passwords may be called. Pure.
+"""Rules for names, passwords and descriptions. Pure.
 
     account, organisation   2 to 30: lower-case letters and digits, inside also single - _ .
     repository              1 to 200: the registry's grammar, so parts with slashes between
     team                    2 to 30: letters, digits, inside also - _
 
-An account and an organisation share one namespace of names: both own repositories. Names that are
-words of the hub's own API below /v2/ are reserved, because the registry's paths begin there too.
+Accounts and organisations share one set of names, since both own repositories. The first words of
+the hub's API below /v2/ are reserved, because the registry's paths begin there too.
 """
 
 import re
@@ -44,7 +44,7 @@ _EMAIL = re.compile(r"[^@\s<>\"']{1,64}@[^@\s<>\"']{1,190}")
 
 
 class BadName(InvalidArgument):
-    """`field` is the form's field that the message belongs to."""
+    """An invalid value; `field` names the form's field that the message belongs to."""
 
     def __init__(self, field: str, message: str) -> None:
         super().__init__(message)
@@ -52,7 +52,7 @@ class BadName(InvalidArgument):
 
 
 def check_namespace(name: str) -> str:
-    """Raises BadName. `library` passes: who may have it isn't a question of spelling."""
+    """Return a valid account or organisation name, even `library`. Raises BadName."""
     if not 2 <= len(name) <= 30 or not _NAME.fullmatch(name):
         raise BadName(
             "name",
@@ -82,7 +82,7 @@ def is_email(address: str) -> bool:
 
 
 def check_email(address: str) -> str:
-    """May be empty: nobody needs one."""
+    """Return the address if it is valid or empty. Raises BadName."""
     if address and not is_email(address):
         raise BadName("email", "that is no e-mail address")
     return address

@@ -48,7 +48,7 @@ class OrganisationToken:
         return self.expires_ns is not None and at_ns >= self.expires_ns
 
 
-def _token(row: Row[Any]) -> OrganisationToken:
+def _make_token(row: Row[Any]) -> OrganisationToken:
     return make_record(OrganisationToken, row, limits=limits.load(row.limits))
 
 
@@ -61,7 +61,7 @@ def create(
     description: str = "",
     expires_ns: int | None = None,
 ) -> tuple[OrganisationToken, str]:
-    """The token, and its value: the only time that anybody sees it. Raises BadName."""
+    """Create a token and return it with its value, which can't be read again. Raises BadName."""
     label = check_label(label)
     _check(organisation, given)
     if expires_ns is not None and expires_ns <= now_ns():
@@ -98,23 +98,23 @@ def get(connection: Connection, organisation: Organisation, token_id: str) -> Or
     row = connection.execute(select(rows).where(mine)).first()
     if row is None:
         raise TokenNotFound
-    return _token(row)
+    return _make_token(row)
 
 
 def list_tokens(
     connection: Connection, organisation: Organisation, *, limit: int = 500, offset: int = 0
 ) -> tuple[list[OrganisationToken], int]:
-    """One page, newest first, and how many there are."""
+    """Return one page of tokens, newest first, and the number of all."""
     mine = rows.c.organisation_id == organisation.id
     query = select(rows).where(mine).order_by(rows.c.created_ns.desc(), rows.c.id)
     found = connection.execute(query.limit(limit).offset(offset))
-    return [_token(row) for row in found], count_rows(connection, query)
+    return [_make_token(row) for row in found], count_rows(connection, query)
 
 
 def edit(
     connection: Connection, organisation: Organisation, token_id: str, **changes: Any
 ) -> OrganisationToken:
-    """`label`, `description`, `is_active`, `limits`. Raises TokenNotFound, BadName."""
+    """Change `label`, `description`, `is_active` or `limits`. Raises TokenNotFound, BadName."""
     found = get(connection, organisation, token_id)
     if "label" in changes:
         changes["label"] = check_label(changes["label"])
@@ -137,7 +137,7 @@ def remove(connection: Connection, organisation: Organisation, token_id: str) ->
 def find_caller(
     connection: Connection, name: str, *, secret: str = "", token_id: str = ""
 ) -> Caller | None:
-    """By the token's value or id, if it opens anything now and is of this organisation."""
+    """Return the caller for a usable token of the organisation `name`, by value or by id."""
     if token_id == OWN:
         return find_itself(connection, name)
     wanted = rows.c.fingerprint == fingerprint(secret) if secret else rows.c.id == token_id
@@ -147,24 +147,27 @@ def find_caller(
     row = connection.execute(query.where(wanted)).first()
     if row is None or row.organisation != name:
         return None
-    token = _token(row)
+    token = _make_token(row)
     if not token.is_active or token.expired(now_ns()):
         return None
-    return _stand_for(token.organisation_id, name, token.created_ns, token.id, token.limits)
+    return _make_caller(token.organisation_id, name, token.created_ns, token.id, token.limits)
 
 
 def find_itself(connection: Connection, name: str) -> Caller | None:
-    """Return the organisation as its automated builds act: they read and push all that it has."""
+    """Return the caller as which the organisation's builds act: it may push to all its
+    repositories.
+    """
     mine = (namespaces.c.name == name) & (namespaces.c.kind == ORGANISATION)
     row = connection.execute(select(namespaces.c.id, namespaces.c.created_ns).where(mine)).first()
     if row is None:
         return None
-    return _stand_for(row.id, name, row.created_ns, OWN, (Limit(f"{name}/*", Scope.WRITE),))
+    return _make_caller(row.id, name, row.created_ns, OWN, (Limit(f"{name}/*", Scope.WRITE),))
 
 
-def _stand_for(
+def _make_caller(
     organisation_id: int, name: str, created_ns: int, token_id: str, given: tuple[Limit, ...]
 ) -> Caller:
+    """Make a caller whose account stands for the organisation."""
     account = Account(
         id=organisation_id,
         name=name,
@@ -182,7 +185,7 @@ def _stand_for(
 
 
 def note_use(connection: Connection, token_id: str) -> None:
-    """Exact to a minute."""
+    """Record that the token was used now, at most once a minute."""
     now = now_ns()
     old = rows.c.used_ns.is_(None) | (rows.c.used_ns < now - USED_STEP_NS)
     connection.execute(update(rows).where(rows.c.id == token_id, old).values(used_ns=now))

@@ -77,7 +77,7 @@ class MemberNotFound(NotFound):
         super().__init__(f"{name} is no member of {organisation}")
 
 
-def _query() -> Select[Any]:
+def _select_organisations() -> Select[Any]:
     return select(organisations, namespaces.c.name, namespaces.c.created_ns).join(
         namespaces, namespaces.c.id == organisations.c.id
     )
@@ -99,7 +99,7 @@ def create(
 
 
 def find(connection: Connection, name: str) -> Organisation | None:
-    row = connection.execute(_query().where(namespaces.c.name == name)).first()
+    row = connection.execute(_select_organisations().where(namespaces.c.name == name)).first()
     return make_record(Organisation, row) if row else None
 
 
@@ -114,10 +114,11 @@ def get(connection: Connection, name: str) -> Organisation:
 def enter(
     connection: Connection, caller: Caller, name: str, *, as_owner: bool = False
 ) -> tuple[Organisation, bool]:
-    """The one decision about who may look inside: the organisation, and whether they own it.
+    """Check that the caller may see the organisation's members; return it and whether the caller
+    owns it.
 
-    Members see its people, owners (and the hub's administrators) change them. Raises
-    OrganisationNotFound for everybody else, NotAnOwner, CodesNeeded.
+    Administrators of the hub count as owners. Raises OrganisationNotFound for all but members,
+    NotAnOwner (with `as_owner`), CodesNeeded.
     """
     found, role = get(connection, name), None
     if caller.account is not None and caller.scope in (None, Scope.ADMIN):
@@ -135,7 +136,7 @@ def enter(
 def list_organisations(connection: Connection) -> list[Organisation]:
     return [
         make_record(Organisation, row)
-        for row in connection.execute(_query().order_by(namespaces.c.name))
+        for row in connection.execute(_select_organisations().order_by(namespaces.c.name))
     ]
 
 
@@ -153,8 +154,9 @@ def edit(
 def require_codes(
     connection: Connection, organisation: Organisation, needed: bool, *, by: Account | None = None
 ) -> None:
-    """Roles there rest for people without two-factor codes. `by` isn't to shut themselves out:
-    raises CodesNeeded."""
+    """Set whether members need two-factor codes; without them their roles are suspended. Raises
+    CodesNeeded if the account `by` would lock itself out.
+    """
     if needed and by is not None and not (by.is_guarded or by.is_admin):
         raise CodesNeeded(organisation.name)
     mine = organisations.c.id == organisation.id
@@ -163,7 +165,7 @@ def require_codes(
 
 
 def shuts_out(connection: Connection, organisation_id: int, account: Account) -> bool:
-    """Whether the account's roles there rest, for want of two-factor codes."""
+    """Return whether the organisation requires two-factor codes that the account lacks."""
     if account.is_guarded:
         return False
     mine = organisations.c.id == organisation_id
@@ -179,9 +181,9 @@ def remove(connection: Connection, name: str) -> None:
 
 
 def of_account(connection: Connection, account_id: int) -> list[tuple[Organisation, OrgRole]]:
-    """The organisations that an account is a member of, by name."""
+    """Return the account's organisations, sorted by name, each with its role there."""
     rows = connection.execute(
-        _query()
+        _select_organisations()
         .add_columns(organisation_members.c.role)
         .join(organisation_members, organisation_members.c.organisation_id == organisations.c.id)
         .where(organisation_members.c.account_id == account_id)
@@ -235,7 +237,7 @@ def list_members(connection: Connection, organisation_id: int) -> list[Member]:
 
 
 def list_unguarded(connection: Connection, organisation_id: int) -> frozenset[str]:
-    """Its members whom a password alone lets in."""
+    """Return the names of the members who can sign in with a password alone."""
     theirs = select(organisation_members.c.account_id).where(
         organisation_members.c.organisation_id == organisation_id
     )
@@ -289,5 +291,6 @@ def remove_member(connection: Connection, organisation: Organisation, account: A
 
 
 def _keep_an_owner(connection: Connection, organisation: Organisation, account: Account) -> None:
+    """Raise LastOwner if the account is the organisation's only owner."""
     if organisation.name in sole_ownerships(connection, account.id):
         raise LastOwner(account.name, organisation.name)

@@ -1,6 +1,5 @@
-"""What accounts and organisations have in common: a name of their own, and what is under it.
-
-Every function runs inside the caller's transaction.
+"""Namespaces, which accounts and organisations both have. Functions run in the caller's
+transaction.
 """
 
 import time
@@ -34,7 +33,7 @@ class LastOwner(Conflict):
 
 
 def claim_name(connection: Connection, name: str, kind: str) -> int:
-    """A new namespace's id. Raises BadName, NameTaken."""
+    """Create a namespace and return its id. Raises BadName, NameTaken."""
     check_namespace(name)
     found = connection.execute(select(namespaces.c.id).where(namespaces.c.name == name)).first()
     if found is not None:
@@ -47,7 +46,7 @@ def claim_name(connection: Connection, name: str, kind: str) -> int:
 
 
 def _adopt(connection: Connection, namespace_id: int, name: str, kind: str) -> int:
-    """`library` may be there already, made by a push of an administrator, owned by nobody."""
+    """Take over `library`, which a push may have made without an owner. Raises NameTaken."""
     owned = connection.execute(
         select(organisations.c.id).where(organisations.c.id == namespace_id)
     ).first()
@@ -66,13 +65,13 @@ def check_empty(connection: Connection, name: str, namespace_id: int) -> None:
 
 
 def remove_namespace(connection: Connection, namespace_id: int) -> None:
-    """One that is empty, with what pushes have begun in it."""
+    """Delete an empty namespace, with the repositories of its unfinished first pushes."""
     connection.execute(delete(repositories).where(repositories.c.namespace_id == namespace_id))
     connection.execute(delete(namespaces).where(namespaces.c.id == namespace_id))
 
 
 def sole_ownerships(connection: Connection, account_id: int) -> list[str]:
-    """The organisations that nobody else owns."""
+    """Return the names of the organisations whose only owner is this account."""
     mine = organisation_members.alias()
     others = organisation_members.alias()
     another = select(others.c.account_id).where(

@@ -27,7 +27,7 @@ SESSION_BYTES = 32
 
 
 class NoRoomToHash(Unavailable):
-    """Memory is short: nobody knows whether the password is right."""
+    """Memory is too short to check a password, which may well be right."""
 
     def __init__(self, reason: object) -> None:
         super().__init__(f"the password can't be checked now, try again in a moment: {reason}")
@@ -49,7 +49,7 @@ class Passwords:
                 raise NoRoomToHash(error) from error
 
     def verify(self, hashed: str | None, password: str) -> bool:
-        """False also for an account without a password (None): after the same work."""
+        """Return whether the password matches; for no hash return False, after the same work."""
         with self._room:
             try:
                 matches = self._hasher.verify(hashed or self._nobody, password)
@@ -60,7 +60,7 @@ class Passwords:
         return matches and hashed is not None
 
     def outdated(self, hashed: str) -> bool:
-        """Was it hashed with another cost than today's?"""
+        """Return whether the hash was made with another cost than the present one."""
         return self._hasher.check_needs_rehash(hashed)
 
 
@@ -77,5 +77,5 @@ def new_session_id() -> str:
 
 
 def fingerprint(secret: str) -> str:
-    """What is kept of a random secret."""
+    """Return the SHA-256 under which a random secret is stored."""
     return hashlib.sha256(secret.encode()).hexdigest()

@@ -52,7 +52,7 @@ class Right(StrEnum):
 
 
 class Scope(StrEnum):
-    """What an access token is good for at most."""
+    """The most that an access token allows."""
 
     PUBLIC_READ = "repo:public_read"
     READ = "repo:read"
@@ -103,7 +103,7 @@ class Standing:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """`hidden`: a refusal must look as if the repository didn't exist."""
+    """The answer about one right; `hidden`: a refusal must look as if there were no repository."""
 
     allowed: bool
     reason: str
@@ -111,17 +111,17 @@ class Decision:
 
 
 def level_of(standing: Standing) -> tuple[Level, str]:
-    """The highest level that the facts give, and which of them gave it."""
+    """Return the caller's highest level on the repository, and the reason for it."""
     given = [(Level.NONE, "no role here")]
     if standing.exists and not standing.private:
         given.append((Level.READ, "public repository"))
     if standing.signed_in:
-        given += _own_levels(standing)
+        given += _list_own_levels(standing)
     level, reason = max(given, key=lambda pair: pair[0])
-    return _under_scope(standing, level, reason)
+    return _limit_to_scope(standing, level, reason)
 
 
-def _own_levels(standing: Standing) -> list[tuple[Level, str]]:
+def _list_own_levels(standing: Standing) -> list[tuple[Level, str]]:
     given = []
     if standing.owner:
         given.append((Level.OWNER, "own repository"))
@@ -134,7 +134,8 @@ def _own_levels(standing: Standing) -> list[tuple[Level, str]]:
     return given
 
 
-def _under_scope(standing: Standing, level: Level, reason: str) -> tuple[Level, str]:
+def _limit_to_scope(standing: Standing, level: Level, reason: str) -> tuple[Level, str]:
+    """Lower a level to the most that the caller's access token allows."""
     scope = standing.scope
     if scope is None:
         return level, reason
@@ -145,14 +146,14 @@ def _under_scope(standing: Standing, level: Level, reason: str) -> tuple[Level, 
 
 
 def decide(standing: Standing, right: Right) -> Decision:
-    """May the caller do `right`? A repository that doesn't exist yet can only be made."""
+    """Decide whether the caller has the right; a missing repository can only be created."""
     level, reason = level_of(standing)
     if not standing.exists and right is not Right.CREATE:
         return Decision(allowed=False, reason="no such repository", hidden=True)
-    needed = _creation_level(standing) if right is Right.CREATE else NEEDS[right]
+    needed = _get_creation_level(standing) if right is Right.CREATE else NEEDS[right]
     return Decision(allowed=level >= needed, reason=reason, hidden=level is Level.NONE)
 
 
-def _creation_level(standing: Standing) -> Level:
-    """A token that may push may also make, by pushing, what its user may make."""
+def _get_creation_level(standing: Standing) -> Level:
+    """Return the level needed to create a repository: less for a token that may push."""
     return Level.WRITE if standing.scope is Scope.WRITE else NEEDS[Right.CREATE]

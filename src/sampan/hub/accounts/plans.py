@@ -1,11 +1,11 @@
-"""What an account or organisation may keep here at most: storage, and private repositories.
+"""Quotas of accounts and organisations: storage, and the number of private repositories.
 
-The hub's settings are the plan of everybody; an administrator can give one namespace a quota of
-its own (`namespaces.quota_bytes`: NULL the plan's, 0 none at all). Unlimited is None everywhere
-else. Every function runs inside the caller's transaction.
+The hub's settings are everybody's plan; an administrator can give one namespace a quota of its own
+(`namespaces.quota_bytes`: NULL the plan's, 0 unlimited). Everywhere else unlimited is None. Every
+function runs inside the caller's transaction.
 
-Storage is what the namespace's repositories hold: each blob once, however many of its repositories
-have it, and the manifests. What a removal sets free counts no more (v2/releases.py).
+Used storage is the namespace's manifests and blobs, each blob counted once. Content that a removal
+released doesn't count (v2/releases.py).
 """
 
 from sqlalchemy import Connection, func, select, update
@@ -20,7 +20,7 @@ UNLIMITED = 0  # in the table
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """`private_repositories` is per account and per organisation."""
+    """The default quotas; `private_repositories` counts for each account and organisation."""
 
     private_repositories: int | None = None
     account_bytes: int | None = None
@@ -29,7 +29,7 @@ class Plan:
 
 @dataclass(frozen=True, slots=True)
 class Holdings:
-    """What a namespace has of what it may have; None: as much as it likes."""
+    """A namespace's use and its limits; None is unlimited."""
 
     name: str
     used_bytes: int
@@ -39,7 +39,7 @@ class Holdings:
 
 
 class StorageFull(Denied):
-    """The registry's code is DENIED."""
+    """A quota would be exceeded; the registry answers DENIED."""
 
     def __init__(self, name: str, used_bytes: int, quota_bytes: int) -> None:
         super().__init__(
@@ -56,7 +56,7 @@ class PrivateFull(Denied):
 
 
 def quota_of(connection: Connection, name: str, plan: Plan) -> int | None:
-    """Of a namespace by its name, which needn't be there yet (a hub without accounts)."""
+    """Return the storage quota in bytes of a namespace, which needn't exist yet."""
     row = connection.execute(
         select(namespaces.c.kind, namespaces.c.quota_bytes).where(namespaces.c.name == name)
     ).first()
@@ -83,7 +83,7 @@ def used_bytes(connection: Connection, name: str) -> int:
 
 
 def check_storage(connection: Connection, name: str, plan: Plan, *, more_bytes: int = 0) -> None:
-    """After what was added in this transaction. Raises StorageFull."""
+    """Raise StorageFull if the use, with this transaction's and `more_bytes`, is over the quota."""
     quota = quota_of(connection, name, plan)
     if quota is None:
         return
@@ -103,7 +103,7 @@ def count_private(connection: Connection, namespace_id: int) -> int:
 
 
 def check_private(connection: Connection, name: str, plan: Plan) -> None:
-    """Before one more becomes private. Raises PrivateFull."""
+    """Raise PrivateFull unless the namespace may have one more private repository."""
     if plan.private_repositories is None:
         return
     namespace_id = connection.execute(
@@ -125,7 +125,7 @@ def holdings_of(connection: Connection, name: str, namespace_id: int, plan: Plan
 
 
 def set_quota(connection: Connection, namespace_id: int, quota_bytes: int | None) -> None:
-    """None: the plan's; UNLIMITED: none."""
+    """Set a namespace's own quota; None restores the plan's, UNLIMITED lifts it."""
     connection.execute(
         update(namespaces).where(namespaces.c.id == namespace_id).values(quota_bytes=quota_bytes)
     )

@@ -19,7 +19,7 @@ NAME_MOST = 255
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """One entry of a token's access list, and of what is asked for."""
+    """One entry of a token's access list, or of a request for one."""
 
     type: str
     name: str
@@ -27,14 +27,14 @@ class Grant:
 
 
 def parse_scopes(values: Iterable[str]) -> tuple[Grant, ...]:
-    """From repeated parameters; each may hold several, parted by blanks."""
+    """Parse repeated `scope` parameters, each of which may hold several scopes."""
     wanted: dict[tuple[str, str], set[str]] = {}
     for word in " ".join(values).split()[:MOST_SCOPES]:
         kind, _, rest = word.partition(":")
         name, _, actions = rest.rpartition(":")  # a name may hold a port: host:5000/app
         kind = kind.partition("(")[0]  # repository(plugin): the class is of no use here
         if kind in {REPOSITORY, REGISTRY} and name and len(name) <= NAME_MOST:
-            wanted.setdefault((kind, name), set()).update(_known(kind, actions))
+            wanted.setdefault((kind, name), set()).update(_parse_actions(kind, actions))
     return tuple(
         Grant(kind, name, tuple(sorted(actions)))
         for (kind, name), actions in wanted.items()
@@ -42,7 +42,7 @@ def parse_scopes(values: Iterable[str]) -> tuple[Grant, ...]:
     )
 
 
-def _known(kind: str, actions: str) -> set[str]:
+def _parse_actions(kind: str, actions: str) -> set[str]:
     given = set(actions.split(","))
     if kind == REGISTRY:
         return given & {ALL}
@@ -52,9 +52,9 @@ def _known(kind: str, actions: str) -> set[str]:
 def challenge(
     realm: str, service: str, grants: Iterable[Grant], *, error: str = "", reason: str = ""
 ) -> str:
-    """The value of WWW-Authenticate. Names were checked: they hold no quotes.
+    """Make the value of WWW-Authenticate; Docker's clients print its `reason`.
 
-    Docker's clients print the `reason` where they have one.
+    Names must have been checked: nothing is escaped.
     """
     parts = [f'realm="{realm}"', f'service="{service}"']
     scopes = [f"{grant.type}:{grant.name}:{','.join(grant.actions)}" for grant in grants]

@@ -1,9 +1,9 @@
-"""Signing in by password and code: what is between the two.
+"""The second step of a sign-in with two-factor codes.
 
     password right, codes on -> a signed ticket for ten minutes -> ticket and code -> the account
 
-The ticket names the account and dies with its stamp. Wrong codes are counted like wrong passwords,
-apart from them: whoever is here knows the password.
+The ticket names the account and ends when its password changes. Wrong codes are throttled like
+wrong passwords, but counted apart from them.
 """
 
 from sampan.errors import Unauthenticated
@@ -19,7 +19,7 @@ from sampan.lib.dataclass import dataclass
 
 
 class CodeNeeded(Unauthenticated):
-    """The password was right and isn't enough."""
+    """The password was right, but the account needs a two-factor code, too."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -34,7 +34,7 @@ class TicketOver(Unauthenticated):
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class SecondStep:
-    """Blocking, thread-safe: run it in worker threads."""
+    """Issues tickets and checks codes. Blocking and thread-safe."""
 
     database: Database
     codes: Codes
@@ -42,10 +42,13 @@ class SecondStep:
     throttle: Throttle
 
     def ticket(self, account: Account) -> str:
+        """Sign a ticket that proves for ten minutes that the account's password was right."""
         return self.signer.ticket(account.name, stamp=account.stamp)
 
     def check(self, ticket: str, code: str, address: str) -> Account:
-        """Raises TicketOver, WrongCode, TooManyAttempts."""
+        """Return the ticket's account if the code is right. Raises TicketOver, WrongCode,
+        TooManyAttempts.
+        """
         try:
             claims = self.signer.check_ticket(ticket)
         except BadToken as error:

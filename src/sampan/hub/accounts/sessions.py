@@ -18,9 +18,9 @@ LIFE_S = 14 * 24 * 3600
 
 
 def open_session(connection: Connection, account: Account, company_session: str = "") -> str:
-    """Return the id for the cookie. Sessions that are over are cleared away.
+    """Create a session and return the id for its cookie. Also deletes expired sessions.
 
-    `company_session`: what the company's page calls the session that it opened this one by.
+    `company_session` is the OpenID provider's id of the session there.
     """
     now = now_ns()
     connection.execute(delete(sessions).where(sessions.c.expires_ns <= now))
@@ -39,7 +39,7 @@ def open_session(connection: Connection, account: Account, company_session: str 
 
 
 def account_of(connection: Connection, session_id: str) -> Account | None:
-    """Whose session it is, if it is one that holds."""
+    """Return the account of a session that is still valid."""
     row = connection.execute(
         select(sessions).where(
             sessions.c.fingerprint == fingerprint(session_id), sessions.c.expires_ns > now_ns()
@@ -61,7 +61,7 @@ def close_company_session(connection: Connection, company_session: str) -> None:
 
 
 def form_token(session_id: str) -> str:
-    """What forms of this session carry."""
+    """Derive the token that the session's forms carry against cross-site requests."""
     return hmac.new(session_id.encode(), b"form token", hashlib.sha256).hexdigest()
 
 

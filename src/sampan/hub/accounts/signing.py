@@ -50,7 +50,7 @@ class BadToken(Unauthenticated):
 
 @dataclass(frozen=True, slots=True)
 class Claims:
-    """What a checked token says. `subject`: the account's name, "" for anonymous."""
+    """The content of a checked token. `subject` is the account's name, "" for anonymous."""
 
     subject: str
     scope: str | None = None
@@ -81,7 +81,7 @@ class Signer:
         life_s: int = REGISTRY_LIFE_S,
         token_id: str = "",
     ) -> str:
-        """`anew` is set in those that outlive the usual: rights may change meanwhile."""
+        """Sign a token for the registry; a long-lived one has its rights checked at each use."""
         access = [
             {"type": grant.type, "name": grant.name, "actions": list(grant.actions)}
             for grant in grants
@@ -149,11 +149,12 @@ class Signer:
                     "verify_iat": False,
                 },
             )
-            return self._timely(claims)
+            return self._read_claims(claims)
         except (jwt.InvalidTokenError, ValueError, TypeError, KeyError) as error:
             raise BadToken(str(error)) from error
 
-    def _timely(self, claims: dict[str, Any]) -> Claims:
+    def _read_claims(self, claims: dict[str, Any]) -> Claims:
+        """Check the token's times and return its claims. Raises BadToken."""
         now = self._clock()
         if now >= float(claims["exp"]):
             raise BadToken("expired")
@@ -174,7 +175,7 @@ class Signer:
 
 
 def load_key(path: Path) -> Ed25519PrivateKey:
-    """The key in `path`, made there first if it isn't. Raises DataLoss."""
+    """Read the key in `path`, creating it first if it is missing. Raises DataLoss."""
     try:
         pem = path.read_bytes()
     except FileNotFoundError:

@@ -1,12 +1,12 @@
-"""Who may make an account for themselves, and how often from one address.
+"""Signing up: the hub's policy, and a limit for each address.
 
-    open       whoever fills in the form
+    open       whoever fills in the form gets an account
     approval   the same, but an administrator switches the account on before it can sign in
-    closed     nobody: administrators add accounts
+    closed     only administrators add accounts
 
-The first account of a hub is its administrator's, and needs nobody's approval; whoever was invited
-needs neither that nor an open door. Forms that were filled in rightly are counted, also those whose
-name was taken: who tries names finds out which exist.
+The first account administers the hub and needs no approval; invited people can always sign up.
+Valid forms count against the limit even if their name is taken, since they reveal which names
+exist.
 """
 
 import time
@@ -36,7 +36,7 @@ class TooManySignUps(TooManyAttempts):
 
 
 class SignUps:
-    """Thread-safe; `clock` is monotonic seconds."""
+    """Applies the sign-up policy. Thread-safe; `clock` is monotonic seconds."""
 
     def __init__(
         self, policy: str, *, per_hour: int, clock: Callable[[], float] = time.monotonic
@@ -54,7 +54,9 @@ class SignUps:
             raise SignUpClosed
 
     def count(self, address: str) -> None:
-        """One more from this address, before the password is hashed. Raises TooManySignUps."""
+        """Count a sign-up from this address, before the password is hashed. Raises
+        TooManySignUps.
+        """
         if wait_s := self._made.take(place_of(address)):
             raise TooManySignUps(wait_s=wait_s)
 
@@ -67,7 +69,9 @@ class SignUps:
         password_hash: str,
         is_invited: bool = False,
     ) -> Account:
-        """In a transaction of the caller's. The first account of a hub administers it."""
+        """Create an account, switched off if it needs approval; the hub's first one administers
+        it.
+        """
         _, held = users.list_accounts(connection, limit=1)
         made = users.create(
             connection, name, password_hash=password_hash, email=email, is_admin=held == 0

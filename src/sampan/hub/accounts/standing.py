@@ -1,7 +1,7 @@
-"""From the database to the decision: a caller's standing with one repository, or with all.
+"""Read from the database the facts on which permissions.py decides.
 
-`standing` reads the facts of one repository; `visible` is the same question as a condition of a
-query, for lists. They must agree: tests compare them over the whole matrix.
+`standing` reads them for one caller and one repository; `visible` asks the same as a condition of a
+query, for lists. The two must agree: tests compare them over the whole matrix.
 """
 
 from typing import Any
@@ -68,7 +68,7 @@ class Repository:
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """A repository as one caller stands with it."""
+    """A repository together with one caller's rights on it."""
 
     repository: Repository
     standing: Standing
@@ -82,7 +82,7 @@ class Seen:
 
 
 class RepositoryNotFound(NotFound):
-    """Also what everybody without a right on it hears."""
+    """The repository is missing, or hidden from the caller."""
 
     def __init__(self, path: str) -> None:
         super().__init__(f"no such repository: {path}")
@@ -94,7 +94,7 @@ class NotAllowed(Denied):
 
 
 def repository_query() -> Select[Any]:
-    """All that are there for people: what a push began and hasn't brought yet is not."""
+    """Select all repositories but those whose first push is unfinished."""
     return (
         select(repositories, namespaces.c.name.label("namespace"), namespaces.c.kind.label("kind"))
         .join(namespaces, namespaces.c.id == repositories.c.namespace_id)
@@ -103,7 +103,7 @@ def repository_query() -> Select[Any]:
 
 
 def find_repository(connection: Connection, namespace: str, name: str) -> Repository | None:
-    """Also by a name that it had before."""
+    """Find a repository by its present or a former name."""
     found = find_id(connection, f"{namespace}/{name}")
     row = connection.execute(repository_query().where(repositories.c.id == found)).first()
     return make_record(Repository, row) if row else None
@@ -112,9 +112,9 @@ def find_repository(connection: Connection, namespace: str, name: str) -> Reposi
 def standing(
     connection: Connection, caller: Caller, namespace: str, name: str
 ) -> tuple[Repository | None, Standing]:
-    """The facts about `caller` and `namespace/name`, whether it exists or not."""
+    """Return the repository, if it exists, and the facts that decide the caller's rights on it."""
     found = find_repository(connection, namespace, name)
-    namespace_id = found.namespace_id if found else _namespace_id(connection, namespace)
+    namespace_id = found.namespace_id if found else _find_namespace_id(connection, namespace)
     account = caller.account
     active = account is not None and account.is_active
     role = granted = None
@@ -123,7 +123,7 @@ def standing(
         if namespace_id is not None and namespace_id != account.id:
             role = role_of(connection, namespace_id, account.id)
         if found is not None:
-            granted = _granted(connection, found.id, account.id)
+            granted = _find_granted_role(connection, found.id, account.id)
     return found, Standing(
         private=found.is_private if found else True,
         exists=found is not None,
@@ -137,12 +137,14 @@ def standing(
 
 
 def see(connection: Connection, caller: Caller, namespace: str, name: str) -> Seen:
-    """The repository, if the caller may know of it. Raises RepositoryNotFound."""
+    """Return the repository if the caller may read it. Raises RepositoryNotFound."""
     return demand(connection, caller, namespace, name, Right.PULL)
 
 
 def demand(connection: Connection, caller: Caller, namespace: str, name: str, right: Right) -> Seen:
-    """Raises RepositoryNotFound where existence must stay hidden, NotAllowed otherwise."""
+    """Return the repository if the caller has the right on it. Raises RepositoryNotFound if it is
+    hidden from the caller, else NotAllowed.
+    """
     found, facts = standing(connection, caller, namespace, name)
     decision = decide(facts, right)
     if found is None or decision.hidden:
@@ -152,14 +154,14 @@ def demand(connection: Connection, caller: Caller, namespace: str, name: str, ri
     return Seen(found, facts)
 
 
-def _namespace_id(connection: Connection, namespace: str) -> int | None:
+def _find_namespace_id(connection: Connection, namespace: str) -> int | None:
     return connection.execute(
         select(namespaces.c.id).where(namespaces.c.name == namespace)
     ).scalar_one_or_none()
 
 
-def _granted(connection: Connection, repository_id: int, account_id: int) -> Role | None:
-    """The highest role from being a collaborator and from teams."""
+def _find_granted_role(connection: Connection, repository_id: int, account_id: int) -> Role | None:
+    """Return the account's highest role as a collaborator or through teams."""
     own = select(collaborators.c.role).where(
         collaborators.c.repository_id == repository_id, collaborators.c.account_id == account_id
     )
@@ -173,17 +175,19 @@ def _granted(connection: Connection, repository_id: int, account_id: int) -> Rol
 
 
 def visible(caller: Caller) -> ColumnElement[bool]:
-    """A condition on `repositories`: those that `see` wouldn't refuse."""
+    """Return a condition on `repositories`: the caller may read the repository."""
     if not caller.limits:
-        return _visible(caller)
+        return _is_visible_unlimited(caller)
     owner = namespaces.alias()
     name = select(owner.c.name).where(owner.c.id == repositories.c.namespace_id)
     path = name.correlate(repositories).scalar_subquery() + "/" + repositories.c.name
     meant = [path.like(like(each.path), escape="\\") for each in caller.limits]
-    return (repositories.c.is_private == false()) | (_visible(caller) & or_(false(), *meant))
+    return (repositories.c.is_private == false()) | (
+        _is_visible_unlimited(caller) & or_(false(), *meant)
+    )
 
 
-def _visible(caller: Caller) -> ColumnElement[bool]:
+def _is_visible_unlimited(caller: Caller) -> ColumnElement[bool]:
     public = repositories.c.is_private == false()
     account = caller.account
     if account is None or not account.is_active or caller.scope is Scope.PUBLIC_READ:
@@ -194,14 +198,14 @@ def _visible(caller: Caller) -> ColumnElement[bool]:
 
 
 def involved(account: Account) -> ColumnElement[bool]:
-    """A condition on `repositories`: somebody else's in which the account has a role."""
+    """Return a condition on `repositories`: the account has a role in somebody else's."""
     if account.is_guarded:
-        return _involved(account.id)
+        return _has_any_role(account.id)
     strict = select(organisations.c.id).where(organisations.c.needs_codes)
-    return _involved(account.id) & repositories.c.namespace_id.not_in(strict)
+    return _has_any_role(account.id) & repositories.c.namespace_id.not_in(strict)
 
 
-def _involved(account_id: int) -> ColumnElement[bool]:
+def _has_any_role(account_id: int) -> ColumnElement[bool]:
     by_organisation = select(organisation_members.c.organisation_id).where(
         organisation_members.c.account_id == account_id,
         organisation_members.c.role.in_([OrgRole.OWNER.value, OrgRole.EDITOR.value]),
@@ -222,7 +226,7 @@ def _involved(account_id: int) -> ColumnElement[bool]:
 
 
 def visible_paths(connection: Connection, caller: Caller, paths: list[str]) -> frozenset[str]:
-    """Which of these canonical names the caller may know of."""
+    """Return those of the canonical names that the caller may read."""
     found = set()
     for start in range(0, len(paths), 500):  # SQLite's limit of parameters is far above
         full = namespaces.c.name.concat(literal("/")).concat(repositories.c.name)

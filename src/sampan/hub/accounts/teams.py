@@ -48,7 +48,7 @@ class OwnerNeedsNoRole(Conflict):
         super().__init__(f"{name} owns the repository")
 
 
-def _team(row: Row[Any], members: int = 0) -> Team:
+def _make_team(row: Row[Any], members: int = 0) -> Team:
     return Team(row.id, row.organisation_id, row.name, row.description, members)
 
 
@@ -72,7 +72,7 @@ def find(connection: Connection, organisation: Organisation, name: str) -> Team 
     row = connection.execute(
         select(teams).where(teams.c.organisation_id == organisation.id, teams.c.name == name)
     ).first()
-    return _team(row) if row else None
+    return _make_team(row) if row else None
 
 
 def get(connection: Connection, organisation: Organisation, name: str) -> Team:
@@ -95,7 +95,7 @@ def list_teams(connection: Connection, organisation_id: int) -> list[Team]:
         .where(teams.c.organisation_id == organisation_id)
         .order_by(teams.c.name)
     )
-    return [_team(row, row[-1]) for row in rows]
+    return [_make_team(row, row[-1]) for row in rows]
 
 
 def edit(connection: Connection, team: Team, *, name: str, description: str) -> None:
@@ -128,7 +128,7 @@ def remove(connection: Connection, team: Team) -> None:
 
 
 def list_members(connection: Connection, team: Team) -> list[tuple[str, str, str]]:
-    """(name, full name, e-mail) of each."""
+    """Return name, full name and e-mail address of each member."""
     rows = connection.execute(
         select(namespaces.c.name, accounts.c.full_name, accounts.c.email)
         .join(accounts, accounts.c.id == namespaces.c.id)
@@ -145,7 +145,7 @@ def has_member(connection: Connection, team: Team, account: Account) -> bool:
 
 
 def teams_of(connection: Connection, organisation: Organisation, account: Account) -> list[str]:
-    """The names of the teams that the account is in."""
+    """Return the names of the account's teams in the organisation."""
     rows = connection.execute(
         select(teams.c.name)
         .join(team_members, team_members.c.team_id == teams.c.id)
@@ -157,7 +157,7 @@ def teams_of(connection: Connection, organisation: Organisation, account: Accoun
 def add_member(
     connection: Connection, organisation: Organisation, team: Team, account: Account
 ) -> None:
-    """Idempotent. Raises MemberNotFound for somebody outside of the organisation."""
+    """Add a member of the organisation to a team. Idempotent. Raises MemberNotFound."""
     if role_of(connection, organisation.id, account.id) is None:
         raise MemberNotFound(account.name, organisation.name)
     if not has_member(connection, team, account):
@@ -212,7 +212,7 @@ def collaborators_on(connection: Connection, repository_id: int) -> list[Reposit
 def set_team_role(
     connection: Connection, repository_id: int, team: Team, role: Role | None
 ) -> None:
-    """None takes it away."""
+    """Set the team's role on a repository; None removes it."""
     given = {"who": f"the team {team.name}", "role": role.value if role else "none"}
     note_repository(connection, repository_id, "repo.collaborator", **given)
     mine = (team_roles.c.repository_id == repository_id) & (team_roles.c.team_id == team.id)
@@ -226,7 +226,7 @@ def set_team_role(
 def set_collaborator(
     connection: Connection, repository_id: int, account: Account, role: Role | None
 ) -> None:
-    """None takes it away. Raises OwnerNeedsNoRole."""
+    """Set the account's role on a repository; None removes it. Raises OwnerNeedsNoRole."""
     owner_id = connection.execute(
         select(repositories.c.namespace_id).where(repositories.c.id == repository_id)
     ).scalar_one()

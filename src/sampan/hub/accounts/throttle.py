@@ -26,7 +26,7 @@ HOUR_S = 3600.0
 
 
 class Hourly:
-    """`most` 0: any number."""
+    """Allows `most` events an hour for each key (0: any number). In memory and thread-safe."""
 
     def __init__(self, most: int, *, clock: Callable[[], float] = time.monotonic) -> None:
         self._most = most
@@ -35,7 +35,7 @@ class Hourly:
         self._lock = threading.Lock()
 
     def take(self, key: str) -> float:
-        """Counts one more and returns 0, or else the seconds until there is room."""
+        """Count one event and return 0; over the limit, return the seconds to wait instead."""
         if not self._most:
             return 0.0
         now = self._clock()
@@ -61,7 +61,7 @@ class TooManyAttempts(Denied):
 
 
 def place_of(address: str) -> str:
-    """What is counted for an address."""
+    """Return the key under which an address is counted: for IPv6 its /64 network."""
     try:
         found = ipaddress.ip_address(address.partition("%")[0])
     except ValueError:
@@ -80,7 +80,7 @@ class _Failures:
 
 
 class Throttle:
-    """`clock` is monotonic seconds."""
+    """Counts failed logins and refuses further ones for a while. `clock` is monotonic seconds."""
 
     def __init__(self, *, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -88,7 +88,7 @@ class Throttle:
         self._lock = threading.Lock()
 
     def check(self, account: str, address: str) -> None:
-        """Before the password is looked at. Raises TooManyAttempts."""
+        """Raise TooManyAttempts if the account or the address has to wait."""
         with self._lock:
             self._check(account, place_of(address))
 
@@ -97,8 +97,9 @@ class Throttle:
             self._count(account, place_of(address))
 
     def take(self, account: str, address: str) -> None:
-        """For a try that counts before its answer is known, so that many side by side are no more
-        than one after the other. Raises TooManyAttempts."""
+        """Check and count an attempt at once, so that parallel guesses can't pass the limit. Raises
+        TooManyAttempts.
+        """
         with self._lock:
             self._check(account, place_of(address))
             self._count(account, place_of(address))
@@ -121,7 +122,9 @@ class Throttle:
             self._failures.popitem(last=False)
 
     def succeeded(self, account: str, counted: str = "") -> None:
-        """`counted`: the address of a try that `take` counted."""
+        """Forget the account's failures, and take back the attempt that `take` counted for the
+        address `counted`.
+        """
         with self._lock:
             self._failures.pop(("account", account), None)
             held = self._failures.get(("address", place_of(counted))) if counted else None

@@ -1,4 +1,4 @@
-"""Whom an access token lets in: a person's, or an organisation's own."""
+"""Find the caller behind an access token, a person's or an organisation's."""
 
 from sqlalchemy import Connection, select
 
@@ -10,7 +10,7 @@ from sampan.hub.accounts.users import Caller, now_ns
 def find_caller(
     connection: Connection, name: str, *, secret: str = "", token_id: str = ""
 ) -> Caller | None:
-    """By the token's value or its id, as it is now. None where it opens nothing for this name."""
+    """Return the caller for a usable token of `name`, given by its value or its id."""
     if secret:
         token = access_tokens.find_valid(connection, secret)
     else:
@@ -24,7 +24,7 @@ def find_caller(
 
 
 def explain_refusal(connection: Connection, name: str, secret: str, url: str) -> str:
-    """Say why a person's token opens nothing now; "" if it isn't theirs. `url` is the hub's."""
+    """Return why a person's token is refused, or "" if it isn't theirs. `url` is the hub's."""
     token = access_tokens.find(connection, secret)
     account = users.find_by_id(connection, token.account_id) if token else None
     if token is None or account is None or account.name != name:

@@ -67,28 +67,28 @@ class Account:
 
     @property
     def is_ownerless(self) -> bool:
-        """No way to sign in leads here."""
+        """True if nobody can sign in to the account."""
         return self.password_hash is None and not (self.by_ldap or self.by_oidc)
 
     @property
     def is_guarded(self) -> bool:
-        """By more than a password of the hub's: codes, or the company's page alone."""
+        """True if a password alone doesn't let in: it has codes, or only OpenID Connect."""
         return self.has_codes or self.has_no_password
 
     @property
     def has_no_password(self) -> bool:
-        """The company's page is the only way in."""
+        """True if OpenID Connect is the only way to sign in."""
         return self.by_oidc and not self.by_ldap and self.password_hash is None
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """Who asks: an account (None: nobody signed in), under a token's scope (None: no ceiling).
+    """The sender of a request: an account (None: anonymous), perhaps under an access token.
 
-    `token_id`: of the access token used, "" for none. `stamp` is what long-lived tokens made for
-    this caller carry: it changes with the password and names the access token. `limits`: the
-    repositories that the token is for, where it isn't for all. `is_organisation`: the account
-    stands for one, which a token of its own lets in.
+    `scope`, `token_id` and `limits` are the token's; without one they are None, "" and empty.
+    `stamp` goes into long-lived tokens made for the caller: it changes with the password and names
+    the access token. `is_organisation`: the token is an organisation's, and `account` stands for
+    that.
     """
 
     account: Account | None = None
@@ -110,19 +110,19 @@ class Caller:
         return self.account.name if self.account else ""
 
     def scope_for(self, path: str) -> Scope | None:
-        """Of the access token, for one repository."""
+        """Return the access token's scope for one repository; None without a token."""
         return scope_for(self.limits, path) if self.limits else self.scope
 
     @property
     def is_admin(self) -> bool:
-        """An administrator's token of a smaller scope administers nothing."""
+        """True for an administrator, unless an access token with a smaller scope is used."""
         return (
             self.account is not None and self.account.is_admin and self.scope in (None, Scope.ADMIN)
         )
 
     @property
     def may_write(self) -> bool:
-        """Signed in, and not by an access token that only reads."""
+        """True if signed in, and not by a read-only access token."""
         return self.account is not None and self.scope in (None, Scope.WRITE, Scope.ADMIN)
 
 
@@ -178,7 +178,7 @@ def create(
     return get(connection, name)
 
 
-def _query() -> Select[Any]:
+def _select_accounts() -> Select[Any]:
     factor = second_factors.c
     has_codes = select(factor.account_id).where(factor.account_id == accounts.c.id, factor.is_on)
     return select(
@@ -198,31 +198,33 @@ def _is_linked(provider: str) -> ColumnElement[bool]:
 
 
 def find(connection: Connection, name: str) -> Account | None:
-    row = connection.execute(_query().where(namespaces.c.name == name)).first()
+    row = connection.execute(_select_accounts().where(namespaces.c.name == name)).first()
     return make_record(Account, row) if row else None
 
 
 def find_by_id(connection: Connection, account_id: int) -> Account | None:
-    row = connection.execute(_query().where(accounts.c.id == account_id)).first()
+    row = connection.execute(_select_accounts().where(accounts.c.id == account_id)).first()
     return make_record(Account, row) if row else None
 
 
 def find_by_email(connection: Connection, email: str) -> Account | None:
-    """Who confirmed this address, or else the only account that has it."""
-    proven, theirs = _confirmers(connection, email), list_by_email(connection, email)
+    """Find the account that confirmed this address, or else the only one that has it."""
+    proven, theirs = _list_confirmers(connection, email), list_by_email(connection, email)
     chosen = [each for each in theirs if each.id in proven] or theirs
     return chosen[0] if len(chosen) == 1 else None
 
 
 def list_by_email(connection: Connection, email: str) -> list[Account]:
-    """Who confirmed the address comes first: others may only say that it is theirs."""
-    rows = connection.execute(_query().where(func.lower(accounts.c.email) == email.lower()))
-    proven = _confirmers(connection, email)
+    """Return the accounts with this address, those that confirmed it first."""
+    rows = connection.execute(
+        _select_accounts().where(func.lower(accounts.c.email) == email.lower())
+    )
+    proven = _list_confirmers(connection, email)
     found = (make_record(Account, row) for row in rows)
     return sorted(found, key=lambda each: (each.id not in proven, each.id))
 
 
-def _confirmers(connection: Connection, email: str) -> set[int]:
+def _list_confirmers(connection: Connection, email: str) -> set[int]:
     columns = confirmed_addresses.c
     query = select(columns.account_id).where(func.lower(columns.email) == email.lower())
     return set(connection.execute(query).scalars())
@@ -231,7 +233,7 @@ def _confirmers(connection: Connection, email: str) -> set[int]:
 def list_by_ids(connection: Connection, ids: Select[tuple[int]]) -> list[Account]:
     return [
         make_record(Account, row)
-        for row in connection.execute(_query().where(accounts.c.id.in_(ids)))
+        for row in connection.execute(_select_accounts().where(accounts.c.id.in_(ids)))
     ]
 
 
@@ -246,20 +248,17 @@ def get(connection: Connection, name: str) -> Account:
 def list_accounts(
     connection: Connection, *, search: str = "", limit: int = 1000, offset: int = 0
 ) -> tuple[list[Account], int]:
-    """One page by name, and how many there are."""
+    """Return one page of accounts, sorted by name, and the number of all that match."""
     wanted = or_(
         namespaces.c.name.contains(search, autoescape=True),
         func.lower(accounts.c.full_name).contains(search.lower(), autoescape=True),
     )
-    query = _query().where(wanted).order_by(namespaces.c.name)
+    query = _select_accounts().where(wanted).order_by(namespaces.c.name)
     return list_page(connection, Account, query, limit, offset)
 
 
 def set_password(connection: Connection, account_id: int, password_hash: str) -> None:
-    """Also ends every session and refresh token: they carry the old stamp.
-
-    Raises PasswordElsewhere.
-    """
+    """Set the password, which ends all sessions and refresh tokens. Raises PasswordElsewhere."""
     account = find_by_id(connection, account_id)
     if account is not None and account.by_ldap:
         raise PasswordElsewhere(account.name)
@@ -268,17 +267,17 @@ def set_password(connection: Connection, account_id: int, password_hash: str) ->
 
 
 def drop_password(connection: Connection, account_id: int) -> None:
-    """Somebody else checks it from now on."""
+    """Remove the account's password, once the directory checks it instead."""
     _update(connection, account_id, password_hash=None)
 
 
 def end_sessions(connection: Connection, account_id: int) -> None:
-    """And refresh tokens; access tokens stay."""
+    """End the account's sessions and refresh tokens; access tokens stay valid."""
     _update(connection, account_id, stamp=new_stamp())
 
 
 def rehash(connection: Connection, account_id: int, password_hash: str) -> None:
-    """The same password under a newer cost: nothing ends."""
+    """Store a new hash of the same password, without ending sessions."""
     _update(connection, account_id, password_hash=password_hash)
 
 
@@ -312,7 +311,7 @@ def set_flags(
     is_active: bool | None = None,
     why: str = "",
 ) -> None:
-    """Switching an account off ends what it has open. `why`: for the audit log."""
+    """Set the given flags; switching off ends the sessions. `why` goes into the audit log."""
     if is_admin is not None:
         _update(connection, account_id, is_admin=is_admin)
         change = "administrator" if is_admin else "no administrator"

@@ -44,13 +44,13 @@ class _OldToken(msgspec.Struct, frozen=True):
 
 
 async def login(call: Call, given: _Login) -> web.Response:
-    """An account with two-factor codes gets a ticket for `codes_login` in the place of a token."""
+    """Answer with an API token; an account with two-factor codes gets a ticket instead."""
     services = call.services
     attempt = Attempt(given.username, given.password, call.request.remote or "")
     caller = await services.workers.run(services.logins.check_first, attempt)
     if caller.account and caller.account.has_codes and caller.scope is None:
         return _ask_for_code(services.second_step.ticket(caller.account))
-    return await _logged_in(call, caller)
+    return await _finish_login(call, caller)
 
 
 def _ask_for_code(ticket: str, text: str = "") -> web.Response:
@@ -59,16 +59,17 @@ def _ask_for_code(ticket: str, text: str = "") -> web.Response:
 
 
 async def codes_login(call: Call, given: _Code) -> web.Response:
+    """Answer with an API token for a ticket and a two-factor code."""
     services = call.services
     step, address = services.second_step, call.request.remote or ""
     try:
         account = await services.workers.run(step.check, given.login_2fa_token, given.code, address)
     except WrongCode as error:
         return _ask_for_code(given.login_2fa_token, error.message)
-    return await _logged_in(call, users.Caller(account))
+    return await _finish_login(call, users.Caller(account))
 
 
-async def _logged_in(call: Call, caller: users.Caller) -> web.Response:
+async def _finish_login(call: Call, caller: users.Caller) -> web.Response:
     logins = call.services.logins
     await call.services.workers.run(logins.note_login, caller)
     shape = {"token": logins.api_token(caller)}
@@ -86,7 +87,7 @@ async def auth_token(call: Call, given: _Secret) -> web.Response:
 
 
 async def logout(call: Call) -> web.Response:
-    """Tokens of this API aren't kept anywhere: the client forgets its own."""
+    """Only confirm: the hub stores no API tokens, so the client forgets its own."""
     return answer({"detail": "logged out"})
 
 
@@ -120,11 +121,11 @@ async def list_tokens(call: Call) -> web.Response:
 
 
 async def create_token(call: Call, given: _NewToken) -> web.Response:
-    return await _create(call, given, _one_scope(given.scopes))
+    return await _create(call, given, _parse_scopes(given.scopes))
 
 
 async def create_token_old(call: Call, given: _OldToken) -> web.Response:
-    """The shape of before scopes."""
+    """Create a token with all rights, from a request of the API before scopes."""
     return await _create(call, _NewToken(token_label=given.description), Scope.ADMIN)
 
 
@@ -172,8 +173,8 @@ async def remove_token(call: Call) -> web.Response:
     return nothing()
 
 
-def _one_scope(given: list[str]) -> Scope:
-    """Scopes include the smaller ones, so the largest of several is what they mean."""
+def _parse_scopes(given: list[str]) -> Scope:
+    """Return the largest of the scopes, which includes the others. Raises InvalidArgument."""
     order = list(Scope)
     try:
         return max((Scope(text) for text in given), key=order.index)

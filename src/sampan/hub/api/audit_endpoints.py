@@ -29,10 +29,10 @@ async def list_logs(call: Call) -> web.Response:
         check_governs(connection, call.caller, name)
         return list_entries(connection, wanted, limit=part.size, offset=part.offset)[0]
 
-    return answer({"logs": [_shape(each) for each in await call.read(work)]})
+    return answer({"logs": [_describe_entry(each) for each in await call.read(work)]})
 
 
-def _shape(entry: Entry) -> dict[str, Any]:
+def _describe_entry(entry: Entry) -> dict[str, Any]:
     asked_from = {"address": entry.address, "token": entry.token}
     return {
         "account": entry.namespace,

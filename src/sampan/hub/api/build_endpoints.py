@@ -35,7 +35,7 @@ class _Rule(msgspec.Struct, frozen=True):
 
 
 class _Source(msgspec.Struct, frozen=True):
-    """What is left out stays as it is."""
+    """A change of the source; fields that are left out stay as they are."""
 
     source_url: str = ""
     build_settings: list[_Rule] | None = None
@@ -86,7 +86,9 @@ class BuildEndpoints:
             Endpoint("POST", one + "/cancel", self.cancel, "Cancel a build", 202),
         )
 
-    def _source(self, call: Call, connection: Connection, repository_id: int) -> dict[str, Any]:
+    def _describe_source(
+        self, call: Call, connection: Connection, repository_id: int
+    ) -> dict[str, Any]:
         found, sealer = sources.get(connection, repository_id), self._automation.sealer
         rules = sources.list_rules(connection, repository_id)
         base = call.services.base_url(call.request)
@@ -104,7 +106,7 @@ class BuildEndpoints:
 
     async def get_source(self, call: Call) -> web.Response:
         def work(connection: Connection) -> dict[str, Any]:
-            return self._source(call, connection, call.demand(connection).repository.id)
+            return self._describe_source(call, connection, call.demand(connection).repository.id)
 
         return answer(await call.read(work))
 
@@ -128,7 +130,7 @@ class BuildEndpoints:
                 sources.set_arguments(connection, repository_id, arguments, sealer)
             if given.poll_interval is not None:
                 sources.set_poll(connection, repository_id, given.poll_interval)
-            return self._source(call, connection, repository_id)
+            return self._describe_source(call, connection, repository_id)
 
         return answer(await call.write(work))
 
@@ -163,17 +165,17 @@ class BuildEndpoints:
         return answer({"builds": made}, 202)
 
     async def get(self, call: Call) -> web.Response:
-        return answer(build_shape(await call.read(lambda connection: _build(connection, call))))
+        return answer(build_shape(await call.read(lambda connection: _get_build(connection, call))))
 
     async def get_log(self, call: Call) -> web.Response:
-        build = await call.read(lambda connection: _build(connection, call))
+        build = await call.read(lambda connection: _get_build(connection, call))
         automation = self._automation
         text = await automation.workers.run(automation.logs.read, build.id)
         return web.Response(body=text, content_type="text/plain", charset="utf-8")
 
     async def cancel(self, call: Call) -> web.Response:
         def work(connection: Connection) -> Build:
-            found = _build(connection, call)
+            found = _get_build(connection, call)
             queue.request_cancel(connection, found)
             return found
 
@@ -183,7 +185,7 @@ class BuildEndpoints:
         return answer({"id": found.id}, 202)
 
 
-def _build(connection: Connection, call: Call) -> Build:
+def _get_build(connection: Connection, call: Call) -> Build:
     """Raises BuildNotFound, InvalidArgument."""
     repository_id, text = call.demand(connection).repository.id, call.text("id")
     if not (text.isascii() and text.isdecimal() and len(text) <= _DIGITS):

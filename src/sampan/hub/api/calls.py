@@ -1,10 +1,10 @@
-"""One call of the HTTP API: who calls, what it carries, and the shapes of answers.
+"""One call of the HTTP API: its caller, its body, and the shapes of answers.
 
     errors   {"detail": text, "message": text}; 401, 403, 404 (unknown or hidden), 429
     pages    {"count", "next", "previous", "results"}; page from 1, page_size 10, at most 100
 
-Credentials: `Bearer` or the older `JWT` with a token of /v2/users/login, or Basic with a password
-or an access token. A token that doesn't hold is an error, never taken for nobody.
+Credentials are `Bearer` or the older `JWT` with a token of /v2/users/login, or Basic with a
+password or an access token. An invalid token is an error, never an anonymous call.
 """
 
 import re
@@ -49,17 +49,19 @@ class NeedsScope(Denied):
 
 
 class Call(Exchange):
-    """One request with the services that answer it."""
+    """One request to the HTTP API."""
 
     def account(self, *, least: Scope | None = None) -> Account:
-        """Who is signed in; under an access token, one of this scope. Raises Unauthenticated."""
+        """Return the signed-in account; an access token must have the scope `least`. Raises
+        Unauthenticated, NeedsScope.
+        """
         account = super().account()
         if least is not None and self.caller.scope not in (None, least):
             raise NeedsScope(least)
         return account
 
     async def body(self, shape: type[Shape]) -> Shape:
-        """JSON, or a form as `curl --data-urlencode` sends it. Raises InvalidArgument."""
+        """Decode the body: JSON, or a form as `curl -d` sends it. Raises InvalidArgument."""
         given = await self.request.read() or b"{}"
         is_form = self.request.content_type == "application/x-www-form-urlencoded"
         try:
@@ -71,27 +73,28 @@ class Call(Exchange):
             raise InvalidArgument(f"invalid request body: {error}") from error
 
     def part(self, size: int = PAGE_SIZE) -> Paging:
+        """Return the page that the query asks for. Raises InvalidArgument."""
         given = self.query("page", "1"), self.query("page_size", str(size))
         if not all(_DIGITS.fullmatch(text) and int(text) > 0 for text in given):
             raise InvalidArgument("page and page_size are numbers from 1")
         return Paging(int(given[0]), min(int(given[1]), PAGE_SIZE_MOST))
 
     def page(self, part: Paging, count: int, results: Sequence[Any], **more: Any) -> web.Response:
-        """Raises NoSuchPage past the end."""
+        """Answer with one page of `count` results. Raises NoSuchPage past the end."""
         if part.page > 1 and part.offset >= count:
             raise NoSuchPage
         last = part.offset + part.size >= count
         return answer(
             {
                 "count": count,
-                "next": None if last else self._page_url(part, part.page + 1),
-                "previous": None if part.page == 1 else self._page_url(part, part.page - 1),
+                "next": None if last else self._make_page_url(part, part.page + 1),
+                "previous": None if part.page == 1 else self._make_page_url(part, part.page - 1),
                 "results": list(results),
                 **more,
             }
         )
 
-    def _page_url(self, part: Paging, number: int) -> str:
+    def _make_page_url(self, part: Paging, number: int) -> str:
         query = {**self.request.query, "page": str(number), "page_size": str(part.size)}
         base = self.services.base_url(self.request)
         return base + str(self.request.rel_url.with_query(query))
@@ -118,7 +121,7 @@ def failure(error: SampanError) -> web.Response:
 
 
 def moment_ns(text: str, what: str) -> int:
-    """0 for none. Raises InvalidArgument."""
+    """Parse an RFC 3339 time of the field `what`; "" gives 0. Raises InvalidArgument."""
     if not text:
         return 0
     try:
@@ -131,7 +134,7 @@ def moment_ns(text: str, what: str) -> int:
 
 
 async def caller_of(request: web.Request, services: Services) -> Caller:
-    """Raises Unauthenticated, TooManyAttempts."""
+    """Check the request's credentials, if any. Raises Unauthenticated, TooManyAttempts."""
     given = authorization(request)
     if given.scheme == "basic":
         attempt = basic_attempt(request, given.value)

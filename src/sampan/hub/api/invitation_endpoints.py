@@ -39,7 +39,7 @@ class _Organisation(msgspec.Struct, frozen=True):
     two_factor_required: bool
 
 
-def _shape(found: Invited) -> dict[str, Any]:
+def _describe(found: Invited) -> dict[str, Any]:
     return {
         "id": found.link.id,
         "inviter_username": found.link.inviter,
@@ -52,14 +52,14 @@ def _shape(found: Invited) -> dict[str, Any]:
 
 
 def _send(call: Call, found: Invited, secret: str) -> dict[str, Any]:
-    """By mail, or else with the answer."""
+    """Mail the invitation and return its description, which has the link if there is no mail."""
     post, link = call.services.post, found.link
     if not post.is_on:
         base = call.services.base_url(call.request)
-        return {**_shape(found), "invite_url": f"{base}/invitation/{secret}"}
+        return {**_describe(found), "invite_url": f"{base}/invitation/{secret}"}
     names = {"organisation": found.organisation, "inviter": link.inviter}
     post.send(post.writer.invitation(link.email, secret, **names))
-    return _shape(found)
+    return _describe(found)
 
 
 async def invite(call: Call, given: _Invitations) -> web.Response:
@@ -89,7 +89,7 @@ async def invite(call: Call, given: _Invitations) -> web.Response:
 def _invite_one(
     connection: Connection, organisation: Organisation, given: _Invitations, invitee: str
 ) -> tuple[str, str]:
-    """The status in Docker Hub's words, and the link's secret."""
+    """Invite one person; return the status in Docker Hub's words, and the link's secret."""
     is_address = "@" in invitee
     account = (users.find_by_email if is_address else users.find)(connection, invitee.lower())
     if account and organisations.role_of(connection, organisation.id, account.id):
@@ -107,13 +107,13 @@ def _invite_one(
 async def list_invitations(call: Call) -> web.Response:
     def work(connection: Connection, found: Organisation) -> list[dict[str, Any]]:
         pending = invitations.list_invitations(connection, found)
-        return [_shape(Invited(link, found.name)) for link in pending]
+        return [_describe(Invited(link, found.name)) for link in pending]
 
     return answer({"data": await change(call, work)})
 
 
-def _own(connection: Connection, call: Call) -> tuple[Invited, Organisation | None]:
-    """One that the caller may change: of an organisation they own, or to the hub."""
+def _get_own(connection: Connection, call: Call) -> tuple[Invited, Organisation | None]:
+    """Return the path's invitation and its organisation, if the caller may change it."""
     found = invitations.get(connection, call.text("id"))
     if found.organisation:
         return found, organisations.enter(
@@ -128,7 +128,7 @@ async def withdraw(call: Call) -> web.Response:
     call.account()
 
     def work(connection: Connection) -> None:
-        found, organisation = _own(connection, call)
+        found, organisation = _get_own(connection, call)
         invitations.withdraw(connection, found.link.id, organisation)
 
     await call.write(work)
@@ -136,11 +136,11 @@ async def withdraw(call: Call) -> web.Response:
 
 
 async def resend(call: Call) -> web.Response:
-    """With a new link: the old one opens nothing more."""
+    """Send the invitation again with a new link, which replaces the old one."""
     call.services.post.count_caused(call.account().name)
 
     def work(connection: Connection) -> tuple[Invited, str]:
-        found, _ = _own(connection, call)
+        found, _ = _get_own(connection, call)
         return found, invitations.renew(connection, found.link)
 
     found, secret = await call.write(work)

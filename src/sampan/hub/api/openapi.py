@@ -38,7 +38,7 @@ class _Page(Struct):
 def describe(endpoints: Iterable[Endpoint], *, version: str, server: str) -> dict[str, Any]:
     paths: dict[str, dict[str, Any]] = {}
     for endpoint in endpoints:
-        operation = _operation(endpoint)
+        operation = _describe_operation(endpoint)
         paths.setdefault(endpoint.path, {})[endpoint.method.lower()] = operation
     return {
         "openapi": "3.0.3",
@@ -59,20 +59,20 @@ def describe(endpoints: Iterable[Endpoint], *, version: str, server: str) -> dic
     }
 
 
-def _operation(endpoint: Endpoint) -> dict[str, Any]:
+def _describe_operation(endpoint: Endpoint) -> dict[str, Any]:
     words = re.sub(r"[^a-z0-9]+", "-", f"{endpoint.method}-{endpoint.path}".lower()).strip("-")
     operation: dict[str, Any] = {
         "operationId": words,
         "summary": endpoint.summary,
-        "parameters": [_parameter(name, "path") for name in _HOLE.findall(endpoint.path)],
-        "responses": {str(endpoint.success): _success(endpoint), "default": _ERROR},
+        "parameters": [_describe_parameter(name, "path") for name in _HOLE.findall(endpoint.path)],
+        "responses": {str(endpoint.success): _describe_success(endpoint), "default": _ERROR},
     }
     if endpoint.open:
         operation["security"] = []
     if _is_paged(endpoint):
         operation["parameters"] += [
-            _parameter("page", "query", "integer"),
-            _parameter("page_size", "query", "integer"),
+            _describe_parameter("page", "query", "integer"),
+            _describe_parameter("page_size", "query", "integer"),
         ]
     if endpoint.body and endpoint.method != "DELETE":
         content = {"application/json": {"schema": _make_schema(inspect.type_info(endpoint.body))}}
@@ -84,7 +84,7 @@ def _is_paged(endpoint: Endpoint) -> bool:
     return endpoint.method == "GET" and endpoint.summary.startswith(_PAGED)
 
 
-def _success(endpoint: Endpoint) -> dict[str, Any]:
+def _describe_success(endpoint: Endpoint) -> dict[str, Any]:
     if endpoint.success == 204 or endpoint.method == "HEAD":
         return {"description": endpoint.summary}
     schema = {"$ref": "#/components/schemas/Page"} if _is_paged(endpoint) else {"type": "object"}
@@ -94,7 +94,7 @@ def _success(endpoint: Endpoint) -> dict[str, Any]:
     }
 
 
-def _parameter(name: str, place: str, kind: str = "string") -> dict[str, Any]:
+def _describe_parameter(name: str, place: str, kind: str = "string") -> dict[str, Any]:
     return {"name": name, "in": place, "required": place == "path", "schema": {"type": kind}}
 
 

@@ -39,6 +39,7 @@ class _RoleBody(msgspec.Struct, frozen=True):
 
 
 async def change(call: Call, work: Callable[[Connection, Organisation], Result]) -> Result:
+    """Run `work` in a write transaction, if the caller owns the path's organisation."""
     call.account()
     name = call.text("org_name")
 
@@ -50,6 +51,7 @@ async def change(call: Call, work: Callable[[Connection, Organisation], Result])
 
 
 async def _look(call: Call, work: Callable[[Connection, Organisation], Result]) -> Result:
+    """Run `work` in a read transaction, if the caller is a member of the path's organisation."""
     call.account()
     name = call.text("org_name")
     return await call.read(
@@ -88,7 +90,7 @@ async def export_members(call: Call) -> web.Response:
     rows.writerow(["Name", "Username", "Email", "Type", "Role", "Teams"])
     for each in members:
         cells = [each.full_name, each.name, each.email, "User", each.role.value]
-        rows.writerow([_inert(cell) for cell in (*cells, ", ".join(each.teams))])
+        rows.writerow([_defuse(cell) for cell in (*cells, ", ".join(each.teams))])
     return web.Response(
         text=out.getvalue(),
         content_type="text/csv",
@@ -96,15 +98,15 @@ async def export_members(call: Call) -> web.Response:
     )
 
 
-def _inert(cell: str) -> str:
-    """Spreadsheets run what begins like a formula."""
+def _defuse(cell: str) -> str:
+    """Quote a cell that a spreadsheet would run as a formula."""
     return f"'{cell}" if cell[:1] in {"=", "+", "-", "@", "\t", "\r"} else cell
 
 
 def read_answer(call: Call) -> Answer:
-    """What is to become of webhooks and builds that act in the member's name.
+    """Read from the query what becomes of webhooks and builds that a change would stop.
 
-    Scripts written for Docker Hub don't know the question: for them they stop.
+    By default they stop, since scripts written for Docker Hub don't know the question.
     """
     given = call.query("automation", Answer.LEAVE)
     if given not in set(Answer):
@@ -148,19 +150,19 @@ async def create_team(call: Call, given: _TeamBody) -> web.Response:
     return answer(shapes.team(made), 201)
 
 
-def _team(connection: Connection, call: Call, org: Organisation) -> Team:
+def _get_team(connection: Connection, call: Call, org: Organisation) -> Team:
     return teams.get(connection, org, call.text("group_name"))
 
 
 async def get_team(call: Call) -> web.Response:
-    found = await _look(call, lambda connection, org: _team(connection, call, org))
+    found = await _look(call, lambda connection, org: _get_team(connection, call, org))
     return answer(shapes.team(found))
 
 
 async def edit_team(call: Call, given: _TeamBody) -> web.Response:
 
     def work(connection: Connection, org: Organisation) -> Team:
-        found = _team(connection, call, org)
+        found = _get_team(connection, call, org)
         name = found.name if given.name is None else given.name
         kept = "" if call.request.method == "PUT" else found.description
         text = kept if given.description is None else given.description
@@ -172,7 +174,7 @@ async def edit_team(call: Call, given: _TeamBody) -> web.Response:
 
 async def remove_team(call: Call) -> web.Response:
     await change(
-        call, lambda connection, org: teams.remove(connection, _team(connection, call, org))
+        call, lambda connection, org: teams.remove(connection, _get_team(connection, call, org))
     )
     return nothing()
 
@@ -181,7 +183,7 @@ async def list_team_members(call: Call) -> web.Response:
     part = call.part()
     found = await _look(
         call,
-        lambda connection, org: teams.list_members(connection, _team(connection, call, org)),
+        lambda connection, org: teams.list_members(connection, _get_team(connection, call, org)),
     )
     rows = [
         {"username": name, "full_name": full_name, "email": email}
@@ -194,7 +196,7 @@ async def add_team_member(call: Call, given: _MemberBody) -> web.Response:
 
     def work(connection: Connection, org: Organisation) -> None:
         account = users.get(connection, given.member)
-        teams.add_member(connection, org, _team(connection, call, org), account)
+        teams.add_member(connection, org, _get_team(connection, call, org), account)
 
     await change(call, work)
     return answer({"username": given.member})
@@ -203,7 +205,7 @@ async def add_team_member(call: Call, given: _MemberBody) -> web.Response:
 async def remove_team_member(call: Call) -> web.Response:
     def work(connection: Connection, org: Organisation) -> None:
         account = users.get(connection, call.text("username"))
-        teams.remove_member(connection, _team(connection, call, org), account)
+        teams.remove_member(connection, _get_team(connection, call, org), account)
 
     await change(call, work)
     return nothing()

@@ -37,7 +37,7 @@ class _Change(msgspec.Struct, frozen=True):
     resources: list[_Resource] | None = None
 
 
-def _limits(resources: list[_Resource]) -> list[Limit]:
+def _make_limits(resources: list[_Resource]) -> list[Limit]:
     """Raises InvalidArgument."""
     found: list[Limit] = []
     for each in resources:
@@ -67,7 +67,7 @@ async def create_token(call: Call, given: _New) -> web.Response:
             connection,
             org,
             label=given.label,
-            given=_limits(given.resources),
+            given=_make_limits(given.resources),
             description=given.description,
             expires_ns=expires_ns,
         ),
@@ -89,7 +89,7 @@ async def edit_token(call: Call, given: _Change) -> web.Response:
         if getattr(given, name) is not None
     }
     if given.resources is not None:
-        changes["limits"] = _limits(given.resources)
+        changes["limits"] = _make_limits(given.resources)
     found = await change(
         call, lambda connection, org: tokens.edit(connection, org, call.text("uuid"), **changes)
     )

@@ -13,7 +13,7 @@ from sampan.hub.repositories import tags
 
 
 async def list_packages(call: Call) -> web.Response:
-    """`?digest=` chooses a platform; the first one otherwise."""
+    """List a tag's packages and vulnerabilities; `?digest=` chooses the platform."""
 
     def work(connection: Connection) -> tuple[str, Inventory | None]:
         found = call.see(connection).repository

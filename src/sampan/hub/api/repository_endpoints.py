@@ -52,7 +52,7 @@ class _Change(msgspec.Struct, frozen=True):
 
     @property
     def immutable(self) -> list[str] | None:
-        """Patterns, as older and newer tools give them; None: they stay as they are."""
+        """The patterns of immutable tags, from the older or newer fields; None: unchanged."""
         if self.immutable_tags_settings is not None:
             on, given = self.immutable_tags_settings.enabled, self.immutable_tags_settings.rules
         elif self.immutable_tags is not None:
@@ -257,7 +257,7 @@ async def _search(
 
 
 async def search_index(call: Call) -> web.Response:
-    """`docker search`."""
+    """Answer `docker search`."""
     asked = call.query("n", "25")
     if not (asked.isdecimal() and len(asked) <= 3 and 1 <= int(asked) <= 100):
         raise InvalidArgument("n is a number from 1 to 100")

@@ -35,7 +35,7 @@ Handler = Callable[..., Awaitable[web.StreamResponse]]  # takes a Call, and perh
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """`open` ones don't read credentials: a stale token can't keep anybody from logging in."""
+    """One route. An `open` one ignores credentials, so a stale token can't prevent a login."""
 
     method: str
     path: str
@@ -66,8 +66,8 @@ _TOKENS = "/v2/access-tokens"
 _GROUP = _ORG + "/groups/{group_name}"
 
 
-def _both(methods: str, tail: str, handler: Handler, summary: str) -> list[Endpoint]:
-    """The older and the newer spelling of a repository's paths."""
+def _spell_both(methods: str, tail: str, handler: Handler, summary: str) -> list[Endpoint]:
+    """Make endpoints for the older and the newer spelling of a repository's path."""
     return [
         Endpoint(method, base + tail, handler, summary)
         for method in methods.split()
@@ -104,14 +104,14 @@ ENDPOINTS = [
     ),
     Endpoint("GET", _NAMESPACED, repository.list_repositories, "List repositories"),
     Endpoint("POST", _NAMESPACED, repository.create_repository, "Create a repository", 201),
-    *_both("GET HEAD", "", repository.get_repository, "One repository"),
-    *_both("PATCH", "", repository.edit_repository, "Change a repository"),
+    *_spell_both("GET HEAD", "", repository.get_repository, "One repository"),
+    *_spell_both("PATCH", "", repository.edit_repository, "Change a repository"),
     Endpoint("DELETE", _REPOSITORY, repository.remove_repository, "Remove a repository", 202),
     Endpoint("PATCH", _REPOSITORY + "/privacy", repository.set_privacy, "Public or private"),
     Endpoint("POST", _REPOSITORY + "/stars", repository.set_star, "Star a repository", 204),
     Endpoint("DELETE", _REPOSITORY + "/stars", repository.set_star, "Take the star away", 204),
-    *_both("GET HEAD", "/tags", repository.list_tags, "List tags"),
-    *_both("GET HEAD", "/tags/{tag}", repository.get_tag, "One tag with its platforms"),
+    *_spell_both("GET HEAD", "/tags", repository.list_tags, "List tags"),
+    *_spell_both("GET HEAD", "/tags/{tag}", repository.get_tag, "One tag with its platforms"),
     Endpoint("DELETE", _REPOSITORY + "/tags/{tag}", repository.remove_tag, "Remove a tag", 204),
     Endpoint("PATCH", _RULED + "/immutabletags", rule.set_immutable, "Set immutable tags"),
     Endpoint("POST", _RULED + "/immutabletags/verify", rule.verify_immutable, "Tags of a pattern"),
@@ -169,7 +169,7 @@ UNBUILT = (
 
 
 class HubApi:
-    """`more` are endpoints of other parts of the hub: they go before the general ones."""
+    """Serves the HTTP API. The endpoints in `more` are matched before the general ones."""
 
     def __init__(self, services: Services, more: tuple[Endpoint, ...] = ()) -> None:
         self._services = services

@@ -34,7 +34,7 @@ async def set_immutable(call: Call, given: _Immutable) -> web.Response:
 
 
 async def verify_immutable(call: Call, given: _Pattern) -> web.Response:
-    """Which tags a pattern is for."""
+    """List the tags that a pattern matches."""
     names = await call.read(
         lambda connection: rules.list_fitting(
             connection, call.demand(connection).repository.id, [given.regex]
@@ -58,7 +58,7 @@ async def get_retention(call: Call) -> web.Response:
 
 
 async def set_retention(call: Call, given: Retention) -> web.Response:
-    """PUT a rule; DELETE: the namespace's counts again."""
+    """Set the repository's rule; DELETE removes it, so that the namespace's applies."""
     rule = None if call.request.method == "DELETE" else given
     await call.write(
         lambda connection: rules.set_retention(
@@ -69,7 +69,7 @@ async def set_retention(call: Call, given: Retention) -> web.Response:
 
 
 async def preview_retention(call: Call, given: Retention) -> web.Response:
-    """What a rule would do now; nothing is changed."""
+    """List the tags that a rule would remove and keep now, without changing anything."""
     rule = check(given)
     found = await call.read(
         lambda connection: tidier.preview(connection, call.demand(connection).repository.id, rule)

@@ -21,7 +21,7 @@ from sampan.hub.repositories.tags import Platform, Tag
 
 
 def time_text(time_ns: int | None) -> str | None:
-    """RFC 3339 with microseconds and Z."""
+    """Format a time as RFC 3339, with microseconds and Z."""
     if time_ns is None:
         return None
     whole, rest = divmod(time_ns, 10**9)
@@ -30,7 +30,7 @@ def time_text(time_ns: int | None) -> str | None:
 
 
 def repository_row(repository: Repository, *, storage_size: int) -> dict[str, Any]:
-    """An entry of a list."""
+    """Describe a repository as an entry of a list."""
     return {
         "name": repository.name,
         "namespace": repository.namespace,
@@ -81,7 +81,7 @@ def repository_detail(
 
 
 def found_row(repository: Repository, *, automated: bool) -> dict[str, Any]:
-    """An entry of /v2/search/repositories."""
+    """Describe a repository as an entry of /v2/search/repositories."""
     return {
         "repo_name": shown_name(repository),
         "short_description": repository.description,
@@ -94,7 +94,7 @@ def found_row(repository: Repository, *, automated: bool) -> dict[str, Any]:
 
 
 def index_row(repository: Repository, *, automated: bool) -> dict[str, Any]:
-    """An entry of /v1/search."""
+    """Describe a repository as an entry of /v1/search."""
     return {
         "name": shown_name(repository),
         "description": repository.description,
@@ -106,6 +106,7 @@ def index_row(repository: Repository, *, automated: bool) -> dict[str, Any]:
 
 
 def shown_name(repository: Repository) -> str:
+    """Return the repository's name as `docker pull` takes it: without `library/`."""
     return repository.name if repository.namespace == "library" else repository.path
 
 
@@ -113,7 +114,7 @@ def tag_detail(repository: Repository, tag: Tag, attached: Sequence[Attached]) -
     return {
         "creator": 0,
         "id": 0,
-        "images": [_image(platform, tag) for platform in tag.platforms],
+        "images": [_describe_image(platform, tag) for platform in tag.platforms],
         "last_updated": time_text(tag.pushed_ns),
         "last_updater": 0,
         "last_updater_username": tag.pusher,
@@ -129,11 +130,11 @@ def tag_detail(repository: Repository, tag: Tag, attached: Sequence[Attached]) -
         "digest": tag.digest,
         "artifact_type": tag.artifact_type,
         "subject": tag.subject or None,
-        "attached": [_attached(each) for each in attached],
+        "attached": [_describe_attached(each) for each in attached],
     }
 
 
-def _attached(found: Attached) -> dict[str, Any]:
+def _describe_attached(found: Attached) -> dict[str, Any]:
     return {
         "content_type": found.kind.name,
         "artifact_type": found.artifact_type,
@@ -145,7 +146,7 @@ def _attached(found: Attached) -> dict[str, Any]:
     }
 
 
-def _image(platform: Platform, tag: Tag) -> dict[str, Any]:
+def _describe_image(platform: Platform, tag: Tag) -> dict[str, Any]:
     return {
         "architecture": platform.architecture or "unknown",
         "features": "",
@@ -162,7 +163,7 @@ def _image(platform: Platform, tag: Tag) -> dict[str, Any]:
 
 
 def profile(account: Account, *, own: bool = False) -> dict[str, Any]:
-    """`own`: with what only the account itself and administrators see."""
+    """Describe an account; `own` adds the fields that only it and administrators see."""
     shape: dict[str, Any] = {
         "id": str(account.id),
         "uuid": str(account.id),
@@ -183,7 +184,7 @@ def profile(account: Account, *, own: bool = False) -> dict[str, Any]:
 def access_token(
     token: AccessToken, account: Account, *, value: str = "", client: str = ""
 ) -> dict[str, Any]:
-    """`value` only in the answer to its creation."""
+    """Describe an access token; `value` is given only when it was just created."""
     return {
         "uuid": token.id,
         "client_id": client,
@@ -203,7 +204,7 @@ def access_token(
 
 
 def organisation_token(token: OrganisationToken, *, value: str = "") -> dict[str, Any]:
-    """`value` only in the answer to its creation."""
+    """Describe an organisation's token; `value` is given only when it was just created."""
     shape = {
         "id": token.id,
         "label": token.label,

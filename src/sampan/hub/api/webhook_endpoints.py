@@ -35,7 +35,7 @@ class _Pipeline(msgspec.Struct, frozen=True):
     webhooks: list[_Target] = []
 
 
-def _found(connection: Connection, call: Call) -> Webhook:
+def _get_webhook(connection: Connection, call: Call) -> Webhook:
     seen = call.demand(connection)
     return hooks.get_by_name(connection, seen.repository.id, call.request.match_info["name"])
 
@@ -129,14 +129,16 @@ class WebhookEndpoints:
         return answer(pipeline_shape(made, secret=secret), 201)
 
     async def remove(self, call: Call) -> web.Response:
-        await call.write(lambda connection: hooks.remove(connection, _found(connection, call)))
+        await call.write(
+            lambda connection: hooks.remove(connection, _get_webhook(connection, call))
+        )
         return nothing()
 
     async def test(self, call: Call) -> web.Response:
         base = self._automation.settings.base_url
 
         def work(connection: Connection) -> str:
-            found, who = _found(connection, call), call.account().name
+            found, who = _get_webhook(connection, call), call.account().name
             return deliveries.add_test(connection, found, who, base)
 
         made = await call.write(work)
@@ -147,7 +149,7 @@ class WebhookEndpoints:
         part = call.part()
 
         def work(connection: Connection) -> tuple[list[Delivery], int]:
-            found = _found(connection, call)
+            found = _get_webhook(connection, call)
             return deliveries.list_deliveries(
                 connection, found.id, limit=part.size, offset=part.offset
             )
@@ -157,7 +159,7 @@ class WebhookEndpoints:
 
     async def get_delivery(self, call: Call) -> web.Response:
         def work(connection: Connection) -> dict[str, Any]:
-            hook = _found(connection, call)
+            hook = _get_webhook(connection, call)
             found = deliveries.get(connection, hook.id, call.text("delivery"))
             attempts = deliveries.list_attempts(connection, [found.id])[found.id]
             return delivery_shape(found, attempts)
@@ -166,7 +168,7 @@ class WebhookEndpoints:
 
     async def replay(self, call: Call) -> web.Response:
         def work(connection: Connection) -> str:
-            hook = _found(connection, call)
+            hook = _get_webhook(connection, call)
             found = deliveries.get(connection, hook.id, call.text("delivery"))
             return deliveries.replay(connection, found)
 

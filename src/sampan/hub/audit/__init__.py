@@ -1,1 +1,1 @@
-"""Who did what, from where: written down with the change itself."""
+"""The audit log: each change is recorded in its own transaction, with actor and address."""

@@ -1,7 +1,7 @@
-"""Who asks, for whatever is written down during a request.
+"""The sender of the present request, for the audit log.
 
-The middleware notes the address; whoever reads the credentials adds the name and the access token.
-Worker threads see the same, since they run in a copy of the request's context.
+The middleware notes the address; the code that checks credentials adds the name and the access
+token. Worker threads see the same, since they run in a copy of the request's context.
 """
 
 from contextvars import ContextVar
@@ -11,7 +11,7 @@ from sampan.lib.dataclass import dataclass
 
 @dataclass(slots=True)
 class Asker:
-    """`token_id`: of the access token; "" for a password or a session."""
+    """The sender of a request; `token_id` is its access token's, "" for a password or a session."""
 
     address: str = ""
     name: str = ""
@@ -22,16 +22,17 @@ _asker: ContextVar[Asker | None] = ContextVar("asker", default=None)
 
 
 def current() -> Asker:
-    """Empty outside of requests: a command, or the hub itself."""
+    """Return the sender of the present request; an empty one for commands and background work."""
     return _asker.get() or Asker()
 
 
 def identify(name: str, token_id: str = "") -> None:
+    """Record the checked name and access token of the present request's sender."""
     found = _asker.get()
     if found is not None:
         found.name, found.token_id = name, token_id
 
 
 def begin(address: str) -> None:
-    """A request from there."""
+    """Start the record of a request from this address."""
     _asker.set(Asker(address))

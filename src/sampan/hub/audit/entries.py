@@ -77,7 +77,7 @@ _BATCH = 500
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """`actor` "" is a command on the server, a rule, or somebody who wasn't signed in."""
+    """One entry; `actor` is "" for a command on the server, a rule, or an anonymous caller."""
 
     id: int
     time_ns: int
@@ -99,7 +99,7 @@ class Entry:
         return f"{datetime.fromtimestamp(self.time_ns // 10**9, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
     def json(self) -> bytes:
-        """A line for other programs."""
+        """Encode the entry as one line of JSON."""
         names = ("time", "action", "namespace", "name", "actor", "address", "token", "data")
         return msgspec.json.encode({name: getattr(self, name) for name in names})
 
@@ -111,7 +111,7 @@ class _Missing(dict[str, str]):
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """Empty ones don't filter. `namespace` None: of the whole hub."""
+    """A filter for entries; empty fields don't filter, and `namespace` None is the whole hub."""
 
     namespace: str | None = None
     action: str = ""
@@ -139,7 +139,7 @@ class Wanted:
 def note(
     connection: Connection, action: str, name: str, *, by: Asker | None = None, **data: object
 ) -> None:
-    """`by`: somebody else than who asks now."""
+    """Add an entry about `name` to the audit log, by the present request's sender or `by`."""
     asker = by or current()
     token = ""
     if asker.token_id:
@@ -164,6 +164,7 @@ def note(
 
 
 def note_repository(connection: Connection, repository_id: int, action: str, **data: Any) -> None:
+    """Add an entry about a repository to the audit log."""
     note(connection, action, path_of(connection, repository_id), **data)
 
 
@@ -176,7 +177,7 @@ def path_of(connection: Connection, repository_id: int) -> str:
     return "/".join(found)
 
 
-def _entry(row: Row[Any]) -> Entry:
+def _make_entry(row: Row[Any]) -> Entry:
     facts = row._asdict()
     return Entry(**{**facts, "data": msgspec.json.decode(row.data, type=dict[str, str])})
 
@@ -184,8 +185,10 @@ def _entry(row: Row[Any]) -> Entry:
 def list_entries(
     connection: Connection, wanted: Wanted, *, limit: int = 25, offset: int = 0
 ) -> tuple[list[Entry], int]:
-    """One page, newest first, and how many there are. Of a namespace: since it was made, as its
-    name may have been somebody else's before."""
+    """Return one page of entries, newest first, and the number of all.
+
+    A namespace shows only entries since its creation: its name may have been somebody else's.
+    """
     condition = wanted.condition()
     if wanted.namespace is not None:
         made = select(namespaces.c.created_ns).where(namespaces.c.name == wanted.namespace)
@@ -193,14 +196,14 @@ def list_entries(
     count = select(func.count()).select_from(audit_log).where(condition)
     query = select(audit_log).where(condition).order_by(audit_log.c.id.desc())
     rows = connection.execute(query.limit(limit).offset(offset))
-    return [_entry(row) for row in rows], connection.execute(count).scalar_one()
+    return [_make_entry(row) for row in rows], connection.execute(count).scalar_one()
 
 
 def list_after(connection: Connection, wanted: Wanted, after: int) -> list[Entry]:
-    """Some, oldest first; the next ones are behind the last one's id."""
+    """Return the next batch of entries with ids above `after`, oldest first."""
     later = wanted.condition() & (audit_log.c.id > after)
     query = select(audit_log).where(later).order_by(audit_log.c.id).limit(_BATCH)
-    return [_entry(row) for row in connection.execute(query)]
+    return [_make_entry(row) for row in connection.execute(query)]
 
 
 def prune(connection: Connection, before_ns: int) -> int:
@@ -208,7 +211,7 @@ def prune(connection: Connection, before_ns: int) -> int:
 
 
 def grouped() -> Iterator[tuple[str, list[tuple[str, str]]]]:
-    """Actions by their first word: name and label of each."""
+    """Yield each first word of the actions, with the names and labels of its actions."""
     for group in dict.fromkeys(each.partition(".")[0] for each in ACTIONS):
         yield (
             group,

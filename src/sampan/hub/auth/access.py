@@ -1,13 +1,12 @@
-"""What the registry asks (v2/access.py), answered from tokens and accounts.
+"""Answer the registry's questions about access (v2/access.py) from tokens and accounts.
 
-A Bearer token is believed for what its access list says: it was made of the permissions at most
-five minutes ago, and asking the database again for every blob would buy those minutes dearly.
-Rights taken away end with it. Basic credentials are decided on the spot, and so are tokens that
-live longer.
+A Bearer token's access list is trusted: it is at most five minutes old, and asking the database for
+every blob would be slow. So lost rights end with the token. Basic credentials and tokens that live
+longer are checked against the database at each request.
 
-Refusals say nothing about existence: a token without the right action, whatever the reason, gets
-the same 401 with the scope that is missing; Basic credentials get 404 for what isn't there and
-for what is hidden, 403 only where the caller may see the repository.
+Refusals don't reveal whether a repository exists. A token without the action always gets 401 with
+the missing scope; Basic credentials get 404 for missing and hidden repositories, and 403 only for
+those that the caller may see.
 """
 
 from collections.abc import Sequence
@@ -62,8 +61,10 @@ _INVALID = "invalid_token"
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class RegistryAccess:
-    """Implements v2.access.Access. `public_url` is "" where the request's own address is told, as
-    it always is to who asks for `inner`: the build engine, which may reach no other."""
+    """Implements v2.access.Access. Challenges name `public_url`, or the request's own address if
+    that is empty or the request is for the host `inner`, the only one that the build engine may
+    reach.
+    """
 
     database: Database
     workers: Workers
@@ -74,26 +75,27 @@ class RegistryAccess:
     inner: str = ""
 
     async def authenticate(self, request: web.Request) -> Identity:
-        """Any token of ours will do, also an anonymous one: it opens nothing by itself."""
-        claims, caller = await self._who(request, ())
+        """Accept any token of this hub, even an anonymous one, or right Basic credentials."""
+        claims, caller = await self._read_credentials(request, ())
         if claims is not None:
             return Identity(claims.subject or None)
         if caller.account is None:
             raise self._challenge(request, ())
-        return _identity(caller)
+        return _make_identity(caller)
 
     async def require(self, request: web.Request, repository: str, action: Action) -> Identity:
-        asked = Grant(REPOSITORY, _as_asked(request, repository), _actions(action))
-        claims, caller = await self._who(request, (asked,))
+        """Check the caller's right; the first request of a push also creates the repository."""
+        asked = Grant(REPOSITORY, _spell_as_asked(request, repository), _list_actions(action))
+        claims, caller = await self._read_credentials(request, (asked,))
         if claims is not None:
-            if not _granted(claims, repository, action):
+            if not _is_granted(claims, repository, action):
                 is_push = action == "push" or request.method == "HEAD"  # pushers look first
                 reason = _advise(request, asked.name, claims.subject) if is_push else ""
                 raise self._challenge(request, (asked,), error=_MISSING, reason=reason)
             if claims.anew:
                 await self.database.read(
                     lambda connection: self._decide(
-                        connection, _named(connection, claims), repository, action
+                        connection, _find_caller(connection, claims), repository, action
                     )
                 )
             identity = Identity(claims.subject or None)
@@ -103,17 +105,17 @@ class RegistryAccess:
             await self.database.read(
                 lambda connection: self._decide(connection, caller, repository, action)
             )
-            identity = _identity(caller)
-        if action == "push" and _may_create(request):
+            identity = _make_identity(caller)
+        if action == "push" and _can_create(request):
             await ensure_repository(self.database, repository, self.creation)
         return identity
 
     async def may_list(self, request: web.Request, repositories: Sequence[str]) -> frozenset[str]:
-        claims, caller = await self._who(request, (_CATALOG,))
+        claims, caller = await self._read_credentials(request, (_CATALOG,))
         if claims is not None:
             if _CATALOG not in claims.grants:
                 raise self._challenge(request, (_CATALOG,), error=_MISSING)
-            caller = await self.database.read(lambda connection: _named(connection, claims))
+            caller = await self.database.read(lambda connection: _find_caller(connection, claims))
         if caller.account is None:
             raise self._challenge(request, (_CATALOG,))
         wanted = list(repositories)
@@ -121,10 +123,12 @@ class RegistryAccess:
             lambda connection: visible_paths(connection, caller, wanted)
         )
 
-    async def _who(
+    async def _read_credentials(
         self, request: web.Request, asked: Sequence[Grant]
     ) -> tuple[Claims | None, Caller]:
-        """A checked token's claims, or else the caller. Raises Challenged, TooManyAttempts."""
+        """Return a Bearer token's claims, or else the caller. Raises Challenged,
+        TooManyAttempts.
+        """
         try:
             given = authorization(request)
             if given.scheme == "bearer":
@@ -166,7 +170,7 @@ class RegistryAccess:
 
 
 def _advise(request: web.Request, name: str, subject: str) -> str:
-    """Most of those who may not push forgot that their name belongs into the image's."""
+    """Return a hint for a refused push: most people forgot their account in the image's name."""
     if not subject:
         return ""
     host = "".join(each for each in request.host if each.isalnum() or each in ".:-[]")
@@ -174,34 +178,34 @@ def _advise(request: web.Request, name: str, subject: str) -> str:
     return f"requested access to the resource is denied: images of your own are called {mine}"
 
 
-def _actions(action: Action) -> tuple[str, ...]:
+def _list_actions(action: Action) -> tuple[str, ...]:
     return {"pull": (PULL,), "push": (PULL, PUSH), "delete": (DELETE,)}[action]
 
 
-def _as_asked(request: web.Request, repository: str) -> str:
-    """The name as the client wrote it: clients compare it with theirs."""
+def _spell_as_asked(request: web.Request, repository: str) -> str:
+    """Return the repository's name as the client wrote it, since clients compare it."""
     short = repository.removeprefix("library/")
     return short if request.path.startswith(f"/v2/{short}/") else repository
 
 
-def _may_create(request: web.Request) -> bool:
-    """The first upload makes a repository; so does an index that refers to nothing."""
+def _can_create(request: web.Request) -> bool:
+    """Return whether the request can begin a repository: an upload, or a manifest."""
     return request.method == "POST" or (request.method == "PUT" and "/manifests/" in request.path)
 
 
-def _granted(claims: Claims, repository: str, action: Action) -> bool:
+def _is_granted(claims: Claims, repository: str, action: Action) -> bool:
     return any(
         grant.type == REPOSITORY and canonical(grant.name) == repository and action in grant.actions
         for grant in claims.grants
     )
 
 
-def _named(connection: Connection, claims: Claims) -> Caller:
+def _find_caller(connection: Connection, claims: Claims) -> Caller:
     if claims.token_id:
         return find_caller(connection, claims.subject, token_id=claims.token_id) or NOBODY
     account = users.find(connection, claims.subject) if claims.subject else None
     return Caller(account, Scope(claims.scope) if claims.scope else None)
 
 
-def _identity(caller: Caller) -> Identity:
+def _make_identity(caller: Caller) -> Identity:
     return Identity(caller.name or None, is_admin=caller.is_admin)

@@ -17,14 +17,14 @@ class BadHeader(Unauthenticated):
 
 @dataclass(frozen=True, slots=True)
 class Authorization:
-    """`scheme` in lower case: basic, bearer, jwt (old hub tools), or "" for none."""
+    """A parsed header; `scheme` is basic, bearer, jwt (old hub tools), or "" for none."""
 
     scheme: str = ""
     value: str = ""
 
 
 def authorization(request: web.BaseRequest) -> Authorization:
-    """Raises BadHeader for a scheme that isn't known: never taken for anonymous."""
+    """Parse the Authorization header. Raises BadHeader for an unknown scheme."""
     header = request.headers.get("Authorization", "").strip()
     if not header:
         return Authorization()
@@ -35,7 +35,7 @@ def authorization(request: web.BaseRequest) -> Authorization:
 
 
 def basic_attempt(request: web.BaseRequest, value: str) -> Attempt:
-    """Raises BadHeader."""
+    """Decode the value of Basic credentials. Raises BadHeader."""
     try:
         name, colon, secret = base64.b64decode(value, validate=True).decode().partition(":")
     except (binascii.Error, UnicodeDecodeError, ValueError) as error:

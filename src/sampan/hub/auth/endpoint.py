@@ -42,35 +42,35 @@ class TokenEndpoint:
 
     async def get(self, request: web.Request) -> web.Response:
         if request.query.get("service", SERVICE) != SERVICE:
-            return _refused(400, "unknown service")
+            return _refuse(400, "unknown service")
         try:
-            caller = await self._basic(request)
+            caller = await self._check_basic(request)
         except SampanError as error:
-            return _failure(error)
+            return _answer_error(error)
         scopes = request.query.getall("scope", [])
         if caller.account and not scopes:  # `docker login`; others say what for
             await self.workers.run(self.logins.note_login, caller)
-        token = await self._token(caller, scopes)
-        return _answer({"token": token, "access_token": token, **_times()})
+        token = await self._issue_token(caller, scopes)
+        return _answer({"token": token, "access_token": token, **_describe_times()})
 
     async def post(self, request: web.Request) -> web.Response:
         form = await request.post()
         fields = {key: value for key, value in form.items() if isinstance(value, str)}
         if fields.get("service", SERVICE) != SERVICE:
-            return _refused(400, "unknown service")
+            return _refuse(400, "unknown service")
         try:
-            caller = await self._oauth(request, fields)
+            caller = await self._check_grant(request, fields)
         except SampanError as error:
-            return _failure(error)
-        token = await self._token(caller, [fields.get("scope", "")])
+            return _answer_error(error)
+        token = await self._issue_token(caller, [fields.get("scope", "")])
         answer = {"access_token": token, "token": token, "scope": fields.get("scope", "")}
         if fields.get("grant_type") == "refresh_token":
             answer["refresh_token"] = fields["refresh_token"]
         elif fields.get("access_type") == "offline":
             answer["refresh_token"] = self.logins.refresh_token(caller)
-        return _answer({**answer, **_times()})
+        return _answer({**answer, **_describe_times()})
 
-    async def _basic(self, request: web.Request) -> Caller:
+    async def _check_basic(self, request: web.Request) -> Caller:
         given = authorization(request)
         if not given.scheme:
             return NOBODY
@@ -79,7 +79,7 @@ class TokenEndpoint:
         attempt = basic_attempt(request, given.value)
         return await self.workers.run(self.logins.check, attempt)
 
-    async def _oauth(self, request: web.Request, fields: dict[str, str]) -> Caller:
+    async def _check_grant(self, request: web.Request, fields: dict[str, str]) -> Caller:
         match fields.get("grant_type"):
             case "password":
                 attempt = Attempt(
@@ -91,7 +91,7 @@ class TokenEndpoint:
                 return await self.workers.run(self.logins.by_refresh_token, token)
         raise Unauthenticated("unsupported grant_type")
 
-    async def _token(self, caller: Caller, scopes: list[str]) -> str:
+    async def _issue_token(self, caller: Caller, scopes: list[str]) -> str:
         wanted = parse_scopes(scopes)
         grants = await self.database.read(
             lambda connection: allowed_grants(connection, caller, wanted)
@@ -102,7 +102,7 @@ class TokenEndpoint:
         )
 
 
-def _times() -> dict[str, Any]:
+def _describe_times() -> dict[str, Any]:
     issued = datetime.fromtimestamp(int(time.time()), UTC)
     return {"expires_in": REGISTRY_LIFE_S, "issued_at": issued.strftime("%Y-%m-%dT%H:%M:%SZ")}
 
@@ -115,18 +115,18 @@ def _answer(body: dict[str, Any]) -> web.Response:
     )
 
 
-def _failure(error: SampanError) -> web.Response:
+def _answer_error(error: SampanError) -> web.Response:
     if isinstance(error, TooManyAttempts):
-        return _refused(429, error.message, {"Retry-After": str(error.wait_s)})
+        return _refuse(429, error.message, {"Retry-After": str(error.wait_s)})
     if isinstance(error, Unauthenticated):
-        return _refused(401, error.message, {"WWW-Authenticate": 'Basic realm="sampan hub"'})
+        return _refuse(401, error.message, {"WWW-Authenticate": 'Basic realm="sampan hub"'})
     if isinstance(error, Unavailable):
-        return _refused(503, error.message)
+        return _refuse(503, error.message)
     raise error
 
 
-def _refused(status: int, message: str, headers: dict[str, str] | None = None) -> web.Response:
-    """`details` is what docker prints after a failed login; `errors` what others read."""
+def _refuse(status: int, message: str, headers: dict[str, str] | None = None) -> web.Response:
+    """Make an error answer: docker prints its `details`, other clients read `errors`."""
     codes = {400: "UNSUPPORTED", 401: "UNAUTHORIZED", 429: "TOOMANYREQUESTS", 503: "UNAVAILABLE"}
     body = {
         "details": message,

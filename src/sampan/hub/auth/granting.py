@@ -1,4 +1,4 @@
-"""Which of the scopes asked for somebody gets, and making a repository at its first push."""
+"""Grant the scopes that a caller may have, and create a repository at its first push."""
 
 from collections.abc import Iterable
 
@@ -22,9 +22,10 @@ _RIGHTS = {PULL: Right.PULL, PUSH: Right.PUSH, DELETE: Right.DELETE_TAGS}
 
 @dataclass(frozen=True, slots=True)
 class Creation:
-    """How repositories are that a push makes, unless their owner's setting says private.
+    """The hub's settings for repositories that a push creates; an owner may ask for private.
 
-    The push is refused where the plan has no room for one more: it never becomes public instead.
+    If the plan allows no more private ones the push is refused: it never makes a public one
+    instead.
     """
 
     private: bool = False
@@ -34,7 +35,7 @@ class Creation:
 def allowed_grants(
     connection: Connection, caller: Caller, wanted: Iterable[Grant]
 ) -> tuple[Grant, ...]:
-    """What is asked for, cut down to what the caller may; entries without any action are gone."""
+    """Cut the wanted grants down to the caller's rights, dropping those left empty."""
     found = []
     for grant in wanted:
         if grant.type == REGISTRY:
@@ -48,8 +49,9 @@ def allowed_grants(
 
 
 def allowed_actions(facts: Standing, actions: Iterable[str]) -> tuple[str, ...]:
-    """Pure. Who may make a repository may pull from and push to it before it is there, and take
-    away what a push has begun there."""
+    """Return the actions that the caller may do. Whoever may create a missing repository may also
+    pull from it, push to it, and delete what an unfinished push left there.
+    """
     if not facts.exists:
         may = {PULL, PUSH} if decide(facts, Right.CREATE).allowed else set()
         if level_of(facts)[0] >= NEEDS[Right.DELETE_TAGS]:

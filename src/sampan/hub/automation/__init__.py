@@ -1,1 +1,1 @@
-"""What happens by itself: webhooks after a push, images built when their source changes."""
+"""Webhooks after a push, and images that are built when their source changes."""

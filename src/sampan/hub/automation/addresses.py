@@ -1,11 +1,10 @@
-"""Which addresses the hub may connect to when a user names the target (webhooks, git sources).
+"""Guard the addresses that the hub connects to when a user names the target (webhooks, git).
 
-A name is resolved once per connection, every answer is checked, and the connection goes to
-a checked address: what the name resolves to a moment later doesn't matter (DNS rebinding).
-
-Refused unless an administrator allowed the network: everything that isn't a public unicast address
-(loopback, private, link-local with the clouds' metadata services, shared, multicast, reserved),
-and IPv6 forms that carry such an IPv4 address (mapped, compatible, 6to4, Teredo, NAT64).
+A name is resolved once per connection, every answer is checked, and the connection goes to a
+checked address, so DNS rebinding has no effect. Unless an administrator allowed the network,
+everything but public unicast addresses is refused (loopback, private, link-local with the clouds'
+metadata services, shared, multicast, reserved), also IPv6 forms that carry such an IPv4 address
+(mapped, compatible, 6to4, Teredo, NAT64).
 """
 
 import asyncio
@@ -33,7 +32,7 @@ _COMPATIBLE = ipaddress.IPv6Network("::/96")
 
 
 def parse_network(text: str) -> Network:
-    """A CIDR, or one address. Raises InvalidArgument."""
+    """Parse a CIDR or one address. Raises InvalidArgument."""
     try:
         return ipaddress.ip_network(text)
     except ValueError as error:
@@ -54,14 +53,14 @@ class HostUnknown(Unavailable):
 
 
 async def system_resolve(host: str, port: int) -> Sequence[str]:
-    """By the machine's resolver; also takes addresses in any spelling it knows (127.1, 0x7f1)."""
+    """Resolve a host with the machine's resolver, which also takes 127.1 and 0x7f1."""
     loop = asyncio.get_running_loop()
     found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     return [str(address[0]) for *_, address in found]
 
 
 class AddressGuard:
-    """Called with what users typed. `allowed`: networks that an administrator opened."""
+    """Checks hosts that users typed. `allowed` are networks that an administrator opened."""
 
     def __init__(
         self, allowed: Sequence[Network] = (), *, resolve: Resolve = system_resolve
@@ -79,7 +78,7 @@ class AddressGuard:
         return is_public(address)
 
     async def choose(self, host: str, port: int) -> str:
-        """The address to connect to. Raises AddressRefused, HostUnknown."""
+        """Resolve the host and return a permitted address. Raises AddressRefused, HostUnknown."""
         try:
             async with asyncio.timeout(RESOLVE_LIMIT_S):
                 found = await self._resolve(host.strip("[]"), port)
@@ -97,7 +96,6 @@ class AddressGuard:
 
 
 def is_public(address: Address) -> bool:
-    """Pure."""
     return (
         address.is_global
         and not address.is_multicast
@@ -109,7 +107,7 @@ def is_public(address: Address) -> bool:
 
 
 def embedded(address: Address) -> tuple[Address, ...]:
-    """The IPv4 addresses that packets to this IPv6 address may end up at; mostly none or one."""
+    """Return the IPv4 addresses at which packets to this IPv6 address may end up."""
     if isinstance(address, IPv4Address):
         return ()
     if address.ipv4_mapped is not None:
@@ -119,15 +117,16 @@ def embedded(address: Address) -> tuple[Address, ...]:
     if address.teredo is not None:
         return (address.teredo[1],)
     if address in _LOCAL_NAT64:
-        return _translated(int(address))
+        return _list_translations(int(address))
     if address in _NAT64 or (address in _COMPATIBLE and int(address) > 1):
         return (IPv4Address(int(address) & 0xFFFFFFFF),)
     return ()
 
 
-def _translated(bits: int) -> tuple[IPv4Address, ...]:
-    """Where RFC 6052 has the IPv4 address depends on the length of the translator's prefix, 48, 56,
-    64 or 96, which nobody here knows; what is behind it may be anything."""
+def _list_translations(bits: int) -> tuple[IPv4Address, ...]:
+    """Return the IPv4 address for each prefix length of RFC 6052 (48, 56, 64, 96), since the
+    translator's is unknown.
+    """
     without_u = (bits >> 64 << 56) | (bits & ((1 << 56) - 1))  # bits 64 to 71 are no part of it
     places = [(without_u >> 120 - length - 32) & 0xFFFFFFFF for length in (48, 56, 64)]
     return tuple(map(IPv4Address, (*places, bits & 0xFFFFFFFF)))

@@ -1,11 +1,11 @@
-"""What stops when people lose rights, and how an organisation takes it over.
+"""Find the webhooks and builds that stop when people lose rights, and hand them over.
 
-Whoever removes a member, switches an account off or requires two-factor codes hears first which
-webhooks and builds act in the names of those people (rights.py). Taken over, they are their
-organisation's and go on. What a person set up in somebody else's own repository waits until that
-owner switches it on again: nobody else decides about the owner's images.
+Whoever removes a member, switches an account off or requires two-factor codes is first shown the
+webhooks and builds that act in those people's names (rights.py). An organisation can take its own
+over, and they go on. In another person's repository they wait until that owner switches them on
+again.
 
-Functions take the Connection of a transaction that the caller runs.
+Functions run in the caller's transaction.
 """
 
 import logging
@@ -33,7 +33,7 @@ rows = organisation_tokens.c
 
 
 class Answer(StrEnum):
-    """What is to become of webhooks and builds that a change would stop."""
+    """The choice for webhooks and builds that a change would stop."""
 
     ASK = "ask"
     TAKE = "take"  # over: they go on
@@ -67,10 +67,10 @@ class Automated:
 
 
 class WouldStop(Conflict):
-    """Raised instead of a change: nothing of it is done."""
+    """Raised to undo a change that would stop webhooks or builds, so that the user is asked."""
 
     def __init__(self, stopping: Sequence[Automated], tokens: Sequence[str]) -> None:
-        """`tokens`: of organisations; who made them may know them, and they go on."""
+        """Name what would stop, and the organisations' `tokens` that the person may know."""
         found = [f"{each.title} of {each.path} would stop" for each in stopping]
         found += [f"the access token {each} would go on" for each in tokens]
         super().__init__(", ".join(found), hint="take over what stops, or leave it")
@@ -85,7 +85,7 @@ def list_acting(
     repository_id: int | None = None,
     holder: str = "",
 ) -> list[Automated]:
-    """Return what may act now: in a namespace, for a repository, in somebody's name, or all."""
+    """Return the working webhooks and sources, filtered by namespace, repository or holder."""
     hooks = select(
         webhooks.c.repository_id,
         webhooks.c.id,
@@ -127,7 +127,7 @@ def list_acting(
 
 
 def list_tokens(connection: Connection, maker: str, namespace_id: int | None) -> list[str]:
-    """Return the tokens of organisations that somebody made who owns these now."""
+    """Return the labels of tokens that `maker` made for organisations they still own."""
     member, person = organisation_members.c, namespaces.alias()
     query = (
         select(namespaces.c.name + ": " + rows.label)
@@ -151,7 +151,11 @@ def change_rights(
     namespace_id: int | None = None,
     holder: str = "",
 ) -> list[Automated]:
-    """Change somebody's rights and return what that stops. Raises WouldStop for Answer.ASK."""
+    """Call `change`, and return the webhooks and builds that it stops.
+
+    With Answer.TAKE those of organisations are handed over instead. Raises WouldStop for
+    Answer.ASK.
+    """
     acting = list_acting(connection, namespace_id=namespace_id, holder=holder)
     tokens = list_tokens(connection, holder, namespace_id) if answer is Answer.ASK else []
     change()

@@ -35,7 +35,7 @@ class BadTarget(InvalidArgument):
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """`status` 0: there was no answer, and `error` says why."""
+    """The result of a POST; `status` 0 means no answer, and `error` says why."""
 
     status: int = 0
     error: str = ""
@@ -48,7 +48,7 @@ class Outcome:
 
 
 def check_url(text: str) -> str:
-    """The address of a webhook as it is kept. Raises BadTarget. Pure."""
+    """Check a webhook's address and return it without outer blanks. Raises BadTarget."""
     text = text.strip()
     if not text.isprintable() or " " in text or len(text) > URL_MOST:
         raise BadTarget("the address must be a URL without blanks")
@@ -67,7 +67,7 @@ def check_url(text: str) -> str:
 
 
 class Poster:
-    """Called by the dispatcher, several times at once. `trust`: instead of the system's CAs."""
+    """Sends webhooks, several at once. `trust` replaces the system's certificate authorities."""
 
     def __init__(
         self,
@@ -86,27 +86,27 @@ class Poster:
             async with asyncio.timeout(self._limit_s):
                 status, head = await self._follow(url, body, headers)
         except TimeoutError:
-            return self._failed(started, f"no answer within {self._limit_s:g} s")
+            return self._make_failure(started, f"no answer within {self._limit_s:g} s")
         except SampanError as error:
-            return self._failed(started, error.message)
+            return self._make_failure(started, error.message)
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            return self._failed(started, _reason(error))
+            return self._make_failure(started, _describe_error(error))
         text = head.decode("utf-8", "replace").replace("\0", "\ufffd")
         return Outcome(status, "", text, time.perf_counter_ns() - started)
 
     @staticmethod
-    def _failed(started: int, reason: str) -> Outcome:
+    def _make_failure(started: int, reason: str) -> Outcome:
         return Outcome(0, reason[:255], "", time.perf_counter_ns() - started)
 
     async def _follow(self, url: str, body: bytes, headers: Mapping[str, str]) -> tuple[int, bytes]:
         for _ in range(REDIRECTS + 1):
-            status, head, location = await self._once(check_url(url), body, headers)
+            status, head, location = await self._post_once(check_url(url), body, headers)
             if status not in _FOLLOWED or not location:
                 return status, head
-            url = _same_host(url, location)
+            url = _check_redirect(url, location)
         raise BadTarget("too many redirects")
 
-    async def _once(
+    async def _post_once(
         self, url: str, body: bytes, headers: Mapping[str, str]
     ) -> tuple[int, bytes, str]:
         parts = URL(url)
@@ -127,24 +127,24 @@ class Poster:
                 data=body,
                 headers={
                     **headers,
-                    "Host": parts.authority if parts.explicit_port else _bare(parts),
+                    "Host": parts.authority if parts.explicit_port else _format_host(parts),
                 },
                 allow_redirects=False,
                 ssl=self._trust,
                 server_hostname=host if secure else None,
             ) as answer,
         ):
-            head = await _head(answer)
+            head = await _read_head(answer)
             return answer.status, head, answer.headers.get("Location", "")
 
 
-def _bare(url: URL) -> str:
+def _format_host(url: URL) -> str:
     host = url.host or ""
     return f"[{host}]" if ":" in host else host
 
 
-async def _head(answer: aiohttp.ClientResponse) -> bytes:
-    """The beginning of the body; the rest isn't read."""
+async def _read_head(answer: aiohttp.ClientResponse) -> bytes:
+    """Read the beginning of the answer's body, and no more."""
     found = b""
     while len(found) < EXCERPT_BYTES:
         piece = await answer.content.read(EXCERPT_BYTES - len(found))
@@ -154,8 +154,8 @@ async def _head(answer: aiohttp.ClientResponse) -> bytes:
     return found
 
 
-def _same_host(url: str, location: str) -> str:
-    """Where a redirect leads, if it stays with the host and doesn't give up https."""
+def _check_redirect(url: str, location: str) -> str:
+    """Return a redirect's target if it keeps the host and https. Raises BadTarget."""
     target = urljoin(url, location)
     old, new = urlsplit(url), urlsplit(target)
     if new.hostname != old.hostname or (old.scheme == "https" and new.scheme != "https"):
@@ -163,7 +163,7 @@ def _same_host(url: str, location: str) -> str:
     return target
 
 
-def _reason(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         return f"certificate not accepted: {error.certificate_error}"
     if isinstance(error, aiohttp.ClientConnectorError):

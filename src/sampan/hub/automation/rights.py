@@ -1,13 +1,13 @@
-"""Whose rights automation acts with, asked each time that it acts.
+"""The rights with which webhooks and builds act, checked each time that they act.
 
-A source builds, and a webhook tells of pushes, in the name of somebody:
+Each source and webhook has a holder:
 
     an account          which may lose its role, be switched off or be removed: then nothing more is
                         done in its name until somebody who may change the repository takes it over
     the organisation    that the repository is in: nobody's leaving stops it
 
-What an owner sets up is the organisation's at once, and so are an editor's webhooks. Builds read
-images, so those that an editor sets up need an owner's word (handover.py).
+The organisation holds all that an owner sets up, and an editor's webhooks. Builds read images, so
+an editor's need an owner's consent (handover.py).
 """
 
 from sqlalchemy import Connection
@@ -29,7 +29,7 @@ from sampan.hub.db.schema import ORGANISATION, repositories
 
 
 class LostRight(InvalidArgument):
-    """Told to those who may change the repository's settings."""
+    """The holder of a source may no longer change its repository."""
 
     def __init__(self, who: str, path: str) -> None:
         super().__init__(
@@ -52,9 +52,9 @@ def name_webhook_holder(seen: Seen, caller: Caller) -> str:
 
 
 def get_actor(connection: Connection, who: str, repository_id: int) -> tuple[Caller, Repository]:
-    """Return who acts: an account that may change the repository's settings now, or its owner.
+    """Return the holder `who` as a caller, with the repository, if they may still change it.
 
-    Raises LostRight; RepositoryNotFound for one that has just been removed.
+    Raises LostRight; RepositoryNotFound for a repository that has just been removed.
     """
     row = connection.execute(repository_query().where(repositories.c.id == repository_id)).first()
     if row is None:
@@ -70,7 +70,7 @@ def get_actor(connection: Connection, who: str, repository_id: int) -> tuple[Cal
 
 
 def find_lost_right(connection: Connection, who: str, repository_id: int) -> str:
-    """Why nothing is done in this name any more; "" while it may be."""
+    """Return why `who` may no longer act for the repository, or "" if they may."""
     try:
         get_actor(connection, who, repository_id)
     except (LostRight, RepositoryNotFound) as error:

@@ -149,7 +149,7 @@ builds = Table(
 
 
 def _give_to_organisations(connection: Connection) -> None:
-    """Webhooks that owners and editors had made were theirs, and stopped when they left."""
+    """Migrate: give webhooks that owners and editors made to their organisation."""
     connection.exec_driver_sql(
         "UPDATE webhooks SET creator = ("
         "SELECT n.name FROM repositories r JOIN namespaces n ON n.id = r.namespace_id "

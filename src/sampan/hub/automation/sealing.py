@@ -21,7 +21,7 @@ class SealBroken(DataLoss):
 
 
 class Sealer:
-    """Thread-safe."""
+    """Encrypts and decrypts secrets for the database. Thread-safe."""
 
     def __init__(self, key: bytes) -> None:
         self._fernet = Fernet(key)
@@ -38,7 +38,7 @@ class Sealer:
 
 
 def load_sealer(root: Path) -> Sealer:
-    """Blocks. Raises DataLoss."""
+    """Read sealing.key, creating it if it is missing. Blocks. Raises DataLoss."""
     path = root / KEY_FILE
     try:
         key = path.read_bytes()

@@ -43,7 +43,9 @@ TRIGGER_MOST_BYTES = 8 << 20
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AutomationSettings:
-    """`builder` "": nothing is built. `registry`: host and port as the engine reaches the hub."""
+    """Settings; without `builder` nothing is built. `registry` is the hub's host and port as the
+    engine reaches it.
+    """
 
     root: Path
     base_url: str
@@ -58,7 +60,7 @@ class AutomationSettings:
 
 
 class Automation:
-    """Made in a worker thread; `start` and `wake` belong to the event loop's."""
+    """Owns webhooks and builds. Made in a worker thread; its methods run on the event loop."""
 
     def __init__(
         self,
@@ -94,7 +96,7 @@ class Automation:
         return self._engine is not None
 
     def start(self, tasks: TaskGroup) -> None:
-        """Begin to work, until the task group is cancelled."""
+        """Start sending webhooks and running builds, until the task group is cancelled."""
         settings = self.settings
         self.dispatcher = Dispatcher(
             database=self.database,
@@ -144,7 +146,7 @@ class Automation:
         )
 
     def wake(self) -> None:
-        """Something was queued or is to be sent."""
+        """Make the dispatcher and the runner look for new work now."""
         if self.dispatcher is not None:
             self.dispatcher.wake()
         if self.runner is not None:
@@ -158,9 +160,9 @@ class Automation:
         return [web.post("/hooks/{trigger}", self._trigger)]
 
     async def _trigger(self, request: web.Request) -> web.Response:
-        """A git server tells of a push."""
+        """Answer a git server that reports a push."""
         try:
-            made = await self._triggered(request)
+            made = await self._take_trigger(request)
         except (Unauthenticated, NotFound) as error:
             # one answer: whoever guesses ids learns nothing
             log.info(fields("trigger refused", reason=error.message, remote=request.remote))
@@ -171,13 +173,14 @@ class Automation:
             return web.json_response({"detail": error.message}, status=503)
         return web.json_response({"builds": made}, status=202 if made else 200)
 
-    async def _triggered(self, request: web.Request) -> list[int]:
+    async def _take_trigger(self, request: web.Request) -> list[int]:
+        """Check a git server's report, queue its builds, and return their ids."""
         source = await self.database.read(
             lambda connection: sources.find_by_trigger(connection, request.match_info["trigger"])
         )
         if source is None:
             raise sources.NoSource
-        body = await _body(request)
+        body = await _read_body(request)
         pushed = read_trigger(request.headers, body, self.sealer.open(source.trigger_secret))
 
         try:
@@ -203,8 +206,8 @@ def _enqueue_pushed(connection: Connection, source: Source, pushed: list[Pushed]
     return made
 
 
-async def _body(request: web.Request) -> bytes:
-    """git servers send up to some megabytes. Raises InvalidArgument."""
+async def _read_body(request: web.Request) -> bytes:
+    """Read a payload of some megabytes at most. Raises InvalidArgument."""
     found = b""
     async for piece in request.content.iter_chunked(65536):
         found += piece

@@ -16,7 +16,7 @@ Columns = dict[str, tuple[str, Callable[..., object]]]  # field of templates -> 
 
 
 def show_plainly(columns: Columns, items: Sequence[object], _format: str) -> str:
-    """Cells between tabs: for callers that have no tables of their own."""
+    """Format a listing as cells between tabs, for callers without tables of their own."""
     lines = [[heading for heading, _ in columns.values()]]
     lines += [[str(value(item)) for _, value in columns.values()] for item in items]
     return "".join("\t".join(cells) + "\n" for cells in lines)
@@ -26,6 +26,7 @@ Show = Callable[[Columns, Sequence[object], str], str]
 
 
 def add_format(verb: argparse.ArgumentParser, show: Show) -> None:
+    """Add `--format` and `--quiet` to a verb that lists something."""
     verb.add_argument("--format", default="", metavar="FORMAT", help="table, json or a Go template")
     verb.add_argument("-q", "--quiet", action="store_true", help="only names")
     verb.set_defaults(show=show)

@@ -1,1 +1,3 @@
-"""The log-in of a company: its directory (LDAP), its sign-in page (OpenID Connect)."""
+"""Single sign-on: LDAP directories and OpenID Connect providers, and the accounts of their
+people.
+"""

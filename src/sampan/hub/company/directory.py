@@ -56,7 +56,7 @@ class DirectoryAway(Unavailable):
 
 
 class _Tls(ldap3.Tls):  # type: ignore[misc]  # the library has no types
-    """With Python's own checks of certificates and names."""
+    """Makes ldap3 use Python's own checks of certificates and names."""
 
     def __init__(self, context: ssl.SSLContext) -> None:
         super().__init__()
@@ -70,7 +70,7 @@ class _Tls(ldap3.Tls):  # type: ignore[misc]  # the library has no types
 
 @dataclass(frozen=True, slots=True)
 class _Entry:
-    """`values` by the attribute's name in lower case."""
+    """An LDAP entry; `values` are keyed by the attribute's name in lower case."""
 
     dn: str
     values: Mapping[str, list[bytes]]
@@ -83,7 +83,7 @@ class _Entry:
 
     @property
     def subject(self) -> str:
-        """What stays when somebody is renamed or moved."""
+        """The entry's lasting id: its UUID or GUID, else its DN."""
         if found := self.text("entryUUID"):
             return found
         number = next(iter(self.values.get("objectguid", [])), b"")
@@ -91,7 +91,7 @@ class _Entry:
 
 
 class LdapDirectory:
-    """Blocking, thread-safe. `clock` is monotonic seconds."""
+    """A client of the directory. Blocking and thread-safe; `clock` is monotonic seconds."""
 
     def __init__(self, settings: Ldap, clock: Callable[[], float] = time.monotonic) -> None:
         """Raises InvalidArgument for a CA that can't be read."""
@@ -116,13 +116,13 @@ class LdapDirectory:
 
     @property
     def can_list(self) -> bool:
-        """Whether it can be asked who is there, without anybody's password."""
+        """True if people can be looked up without their own passwords."""
         return bool(self._settings.base) and bool(
             self._settings.bind_dn or not self._settings.template
         )
 
     def check(self, name: str, password: str) -> Person | None:
-        """Who has this name and this password. Raises DirectoryAway."""
+        """Return the person with this name and password. Raises DirectoryAway."""
         if not name or not password or "\0" in name + password:
             return None
         return self._ask(lambda: self._check(name, password))
@@ -131,9 +131,9 @@ class LdapDirectory:
         """Find somebody who may sign in by this name. Raises DirectoryAway."""
 
         def work() -> Person | None:
-            with self._serve() as service:
+            with self._connect_as_service() as service:
                 found = self._find(service, name)
-                return self._person(service, found, name) if found else None
+                return self._make_person(service, found, name) if found else None
 
         return self._ask(work)
 
@@ -142,18 +142,19 @@ class LdapDirectory:
         show at once. Raises DirectoryAway, also for a directory that shows nobody at all."""
 
         def work() -> list[Person]:
-            with self._serve() as service:
+            with self._connect_as_service() as service:
                 found = []
                 for start in range(0, len(subjects), LOOKED_UP_AT_ONCE):
                     asked = subjects[start : start + LOOKED_UP_AT_ONCE]
                     found += self._look_up(service, asked)
-                if not found and not self._shows_anybody(service):
+                if not found and not self._has_anybody(service):
                     raise DirectoryAway("it shows nobody: see base, filter and bind-dn")
-                return [self._person(service, each, "") for each in found]
+                return [self._make_person(service, each, "") for each in found]
 
         return self._ask(work)
 
     def _look_up(self, service: Any, subjects: Sequence[str]) -> list[_Entry]:
+        """Search the entries of these subjects, halving the list if the server's limit is hit."""
         clauses = "".join(map(_make_clause, subjects))
         found = self._search(service, f"(&{self._everybody}(|{clauses}))", may_break_off=True)
         if service.result["result"] != _TOO_MANY:
@@ -163,9 +164,9 @@ class LdapDirectory:
         half = len(subjects) // 2
         return self._look_up(service, subjects[:half]) + self._look_up(service, subjects[half:])
 
-    def _shows_anybody(self, service: Any) -> bool:
+    def _has_anybody(self, service: Any) -> bool:
         service.search(self._settings.base, self._everybody, size_limit=1)
-        return bool(_entries(service.response))
+        return bool(_read_entries(service.response))
 
     @property
     def _everybody(self) -> str:
@@ -177,23 +178,23 @@ class LdapDirectory:
             dn = settings.template.replace("{name}", escape_rdn(name))
             with self._connect(dn, password) as own:
                 entry = self._read(own, dn, name) if own else None
-                return self._person(own, entry, name) if entry else None
-        with self._serve() as service:
+                return self._make_person(own, entry, name) if entry else None
+        with self._connect_as_service() as service:
             found = self._find(service, name)
             if found is None:
                 return None
             with self._connect(found.dn, password) as own:
-                return self._person(service, found, name) if own else None
+                return self._make_person(service, found, name) if own else None
 
     def _read(self, own: Any, dn: str, name: str) -> _Entry | None:
-        """Somebody's entry as they see it themselves: perhaps not at all."""
+        """Read a person's entry over their own connection; it may show no attributes."""
         if self._settings.base:
             return self._find(own, name)
         own.search(dn, "(objectClass=*)", ldap3.BASE, attributes=self._attributes)
-        return next(iter(_entries(own.response)), _Entry(dn, {}))
+        return next(iter(_read_entries(own.response)), _Entry(dn, {}))
 
     def _find(self, connection: Any, name: str) -> _Entry | None:
-        """The only one that the filter finds: of two, neither."""
+        """Return the entry that the filter finds for the name, if there is exactly one."""
         asked = self._settings.filter.replace("{name}", escape_filter_chars(name))
         found = self._search(connection, asked)
         return found[0] if len(found) == 1 else None
@@ -216,9 +217,9 @@ class LdapDirectory:
         )
         if connection.result["result"] not in ({0, _TOO_MANY} if may_break_off else {0}):
             raise DirectoryAway(connection.result["description"])
-        return _entries(found)
+        return _read_entries(found)
 
-    def _person(self, connection: Any, entry: _Entry, name: str) -> Person:
+    def _make_person(self, connection: Any, entry: _Entry, name: str) -> Person:
         settings = self._settings
         groups = set(entry.texts(settings.groups_attribute))
         if settings.groups_base:
@@ -232,12 +233,12 @@ class LdapDirectory:
             other_name=entry.text(settings.email_attribute),
             email=entry.text(settings.email_attribute),
             full_name=entry.text(settings.full_name_attribute),
-            groups=frozenset(each for group in groups for each in _names_of(group)),
+            groups=frozenset(each for group in groups for each in _list_group_names(group)),
         )
 
     @contextmanager
-    def _serve(self) -> Iterator[Any]:
-        """Connect as who may search."""
+    def _connect_as_service(self) -> Iterator[Any]:
+        """Connect as the account that may search."""
         with self._connect(self._settings.bind_dn, self._settings.bind_password) as service:
             if service is None:
                 raise DirectoryAway("bind-dn and bind-password aren't taken")
@@ -245,7 +246,7 @@ class LdapDirectory:
 
     @contextmanager
     def _connect(self, user: str, password: str) -> Iterator[Any]:
-        """A bound connection; None where the password is wrong."""
+        """Yield a bound connection, or None if the password is wrong."""
         connection = ldap3.Connection(
             self._server,
             user or None,
@@ -272,6 +273,9 @@ class LdapDirectory:
                 connection.socket.close()
 
     def _ask(self, work: Callable[[], Result]) -> Result:
+        """Run `work`, unless the server has just failed or too many wait for it. Raises
+        DirectoryAway.
+        """
         if self._clock() < self._away_until_s:
             raise DirectoryAway("it didn't answer a moment ago")
         if not self._room.acquire(timeout=0 if self._is_slow else TURN_S):
@@ -288,7 +292,7 @@ class LdapDirectory:
 
 
 def _make_clause(subject: str) -> str:
-    """Make the part of a filter that finds an entry by `_Entry.subject`, if not only that one."""
+    """Make a filter clause that finds the entry of a subject, and perhaps others."""
     if "=" not in subject:
         if "-" in subject:
             return f"(entryUUID={escape_filter_chars(subject)})"
@@ -298,8 +302,8 @@ def _make_clause(subject: str) -> str:
     return f"({name}={'*'.join(map(escape_filter_chars, plain))})"
 
 
-def _entries(found: list[dict[str, Any]]) -> list[_Entry]:
-    """Without references to other servers."""
+def _read_entries(found: list[dict[str, Any]]) -> list[_Entry]:
+    """Convert search results, leaving out references to other servers."""
     return [
         _Entry(each["dn"], {name.lower(): v for name, v in each["raw_attributes"].items()})
         for each in found
@@ -307,8 +311,8 @@ def _entries(found: list[dict[str, Any]]) -> list[_Entry]:
     ]
 
 
-def _names_of(group: str) -> tuple[str, ...]:
-    """A group may be called by its DN or by the first part of it."""
+def _list_group_names(group: str) -> tuple[str, ...]:
+    """Return the names that a group goes by: its DN, and the first part of that."""
     try:
         short = parse_dn(group)[0][1]
     except LDAPException:

@@ -1,4 +1,4 @@
-"""The company's directory as one of the hub's doors.
+"""Sign people in through the LDAP directory, and keep their accounts in step with it.
 
 A directory that doesn't answer, or shows nobody at all, switches nobody off.
 """
@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 
 class Directory(Protocol):
-    """See directory.py."""
+    """The part of directory.py that is needed here; that module loads ldap3."""
 
     @property
     def can_list(self) -> bool: ...
@@ -33,14 +33,14 @@ class Directory(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class DirectoryDoor:
-    """See accounts/logins.py. Blocking, thread-safe."""
+    """Implements the directory that accounts/logins.py asks. Blocking and thread-safe."""
 
     directory: Directory
     rules: Rules
     database: Database
 
     def is_for(self, account: Account | None) -> bool:
-        """Never for an administrator that the hub made: their password stays here."""
+        """Return whether the directory is asked; never for an administrator that the hub made."""
         if account is None or account.by_ldap or account.is_ownerless:
             return True
         return self.rules.link != "never" and not account.is_admin
@@ -52,7 +52,7 @@ class DirectoryDoor:
         return self.database.write_now(lambda c: people.admit(c, self.rules, person))
 
     def look_around(self) -> None:
-        """Find out who has left, who is back and who is in which group."""
+        """Ask the directory about all linked people, and update their accounts and teams."""
         asked = self.database.read_now(lambda c: list_linked(c, self.rules.provider))
         try:
             there = self.directory.find_people(list(asked))

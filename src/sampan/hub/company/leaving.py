@@ -1,12 +1,12 @@
-"""What becomes of people who leave the company.
+"""Suspend the accounts of people who leave the company.
 
-At intervals the directory is asked for the people who have accounts here. Accounts of those who
-aren't there any more are switched off, which ends sessions and access tokens alike; who comes back
-finds theirs as it was.
+At intervals the directory is asked about the people who have accounts here. Accounts of missing
+people are switched off, which stops sessions and access tokens; they are restored if the person
+returns.
 
-Where nobody can be asked (OpenID Connect, a directory without a `bind-dn`), an account rests when
-its owner hasn't signed in for `again-days`, until they do. That its access tokens are
-used says nothing: who left may have them still.
+If nobody can be asked (OpenID Connect, a directory without a `bind-dn`), an account is suspended
+when its owner hasn't signed in for `again-days`, until they do. Use of its access tokens doesn't
+count: somebody who left may still have them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -29,7 +29,7 @@ WARNED_DAYS = 3  # before the account rests
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """`person` None: they have left."""
+    """An account that differs from the directory; `person` is None if they have left."""
 
     account_id: int
     person: Person | None
@@ -48,8 +48,7 @@ def list_linked(connection: Connection, provider: str) -> dict[str, str]:
 def find_changes(
     connection: Connection, rules: Rules, found: Mapping[str, Person | None]
 ) -> list[Change]:
-    """Find the accounts that aren't as the directory says, of the subjects in `found`. Three
-    queries, however many people there are."""
+    """Find the accounts of the subjects in `found` that differ from the directory's answer."""
     mapped, members = read_mapped_teams(connection, rules.teams)
     rows = connection.execute(
         select(outside_logins, accounts.c.is_active)
@@ -77,7 +76,7 @@ def find_changes(
 def read_mapped_teams(
     connection: Connection, rules: Sequence[TeamRule]
 ) -> tuple[set[str], dict[int, set[str]]]:
-    """Read the teams of the rules whose organisations exist, and which accounts are in which."""
+    """Return the rules' teams whose organisations exist, and each account's among them."""
     names = {rule.team.partition("/")[0] for rule in rules}
     owners = connection.execute(
         select(namespaces.c.name)
@@ -111,14 +110,15 @@ def apply_change(connection: Connection, rules: Rules, change: Change) -> None:
 
 
 def rest_the_unseen(connection: Connection, provider: str, days: int) -> None:
-    """Switch accounts off that only this provider lets in, and whose owners weren't seen for so
-    long."""
+    """Suspend the accounts that only this provider signs in and that it hasn't seen for `days`."""
     for account in _list_unseen(connection, provider, days):
         let_rest(connection, provider, account, f"no sign-in for {days} days")
 
 
 def warn_the_unseen(connection: Connection, provider: str, days: int) -> list[Account]:
-    """List the accounts that rest in `WARNED_DAYS`, once, if access tokens stop working then."""
+    """Return the accounts with access tokens that are suspended in `WARNED_DAYS`, and mark them so
+    that each is returned once.
+    """
     if days <= WARNED_DAYS:
         return []
     found = _list_unseen(connection, provider, days - WARNED_DAYS, ~outside_logins.c.is_warned)
@@ -132,7 +132,7 @@ def warn_the_unseen(connection: Connection, provider: str, days: int) -> list[Ac
 def _list_unseen(
     connection: Connection, provider: str, days: int, *more: ColumnElement[bool]
 ) -> list[Account]:
-    """Without those whom the provider still vouches for (renewing.py)."""
+    """Return the active accounts that weren't seen for `days` and have no refresh token."""
     link = outside_logins.c
     late = (link.seen_ns < now_ns() - days * DAY_NS) & link.refresh_token.is_(None)
     unseen = select(link.account_id).where(link.provider == provider, late, *more)
@@ -146,7 +146,7 @@ def _list_unseen(
 
 
 def let_rest(connection: Connection, provider: str, account: Account, why: str) -> None:
-    """Until `note_seen`. One that an administrator switched off stays so."""
+    """Suspend an active account until `note_seen` is called for it."""
     if not account.is_active:
         return
     mine = (outside_logins.c.provider == provider) & (outside_logins.c.account_id == account.id)

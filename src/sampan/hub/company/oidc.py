@@ -60,10 +60,7 @@ async def _ask_json(
     headers: Mapping[str, str] | None = None,
     form: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
-    """Return the JSON object that the provider answers.
-
-    Raises NotSignedIn for what it refuses, ProviderFailed.
-    """
+    """Return the JSON object that the provider answers. Raises NotSignedIn, ProviderFailed."""
     try:
         async with (
             aiohttp.ClientSession(
@@ -96,8 +93,9 @@ async def _ask_json(
 
 
 class Journey(msgspec.Struct, frozen=True):
-    """From the hub to the provider and back. `account_id`: whose account is to be linked. `name`:
-    what a new one is to be called, if its owner chose."""
+    """The state that the browser carries to the provider and back. `account_id` is an account to
+    link; `name` is the name that the person chose for a new one.
+    """
 
     state: str
     nonce: str
@@ -109,7 +107,9 @@ class Journey(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """Somebody who signed in there. `session`: what the provider calls it, "" if it doesn't say."""
+    """A person who has signed in; `session` is the provider's id of that session, if it gave
+    one.
+    """
 
     person: Person
     session: str = ""
@@ -118,7 +118,7 @@ class Arrival:
 
 @dataclass(frozen=True, slots=True)
 class Farewell:
-    """Whose sessions are over: all of `subject`'s, or only `session`."""
+    """A logout at the provider: of all sessions of `subject`, or only of `session`."""
 
     subject: str
     session: str
@@ -151,7 +151,7 @@ class _Kept:
 
 
 class Provider:
-    """Belongs to the event loop."""
+    """A client of the OpenID provider. Belongs to the event loop."""
 
     def __init__(self, settings: Oidc) -> None:
         """Raises InvalidArgument for a CA that can't be read."""
@@ -165,8 +165,10 @@ class Provider:
     async def begin(
         self, back: str, *, after: str = "/", account_id: int = 0, name: str = ""
     ) -> tuple[str, Journey]:
-        """`back` is our address that the provider sends the browser to. Raises ProviderFailed."""
-        known = await self._metadata()
+        """Return the provider's sign-in URL and the state to keep; the browser returns to `back`.
+        Raises ProviderFailed.
+        """
+        known = await self._fetch_metadata()
         secret = secrets.token_urlsafe
         journey = Journey(secret(24), secret(24), secret(48), after, account_id, name)
         challenge = hashlib.sha256(journey.verifier.encode()).digest()
@@ -180,20 +182,22 @@ class Provider:
             "code_challenge": base64.urlsafe_b64encode(challenge).decode().rstrip("="),
             "code_challenge_method": "S256",
         }
-        return _with_query(known.authorization_endpoint, asked), journey
+        return _add_query(known.authorization_endpoint, asked), journey
 
     async def list_unused_scopes(self) -> set[str]:
         """Return the scopes that the provider offers and nobody asks for. Raises ProviderFailed."""
-        return set((await self._metadata()).scopes_supported) - set(self.settings.scopes)
+        return set((await self._fetch_metadata()).scopes_supported) - set(self.settings.scopes)
 
     def check_sender(self, issuer: str) -> None:
-        """Providers may say who answers (RFC 9207). Raises NotSignedIn."""
+        """Raise NotSignedIn if the answer names another issuer (RFC 9207)."""
         if issuer and issuer.rstrip("/") != self.settings.issuer.rstrip("/"):
             raise NotSignedIn("another provider answered")
 
     async def finish(self, code: str, journey: Journey, back: str) -> Arrival:
-        """Raises NotSignedIn, ProviderFailed."""
-        known = await self._metadata()
+        """Redeem the code and return the person who signed in. Raises NotSignedIn,
+        ProviderFailed.
+        """
+        known = await self._fetch_metadata()
         form = {
             "grant_type": "authorization_code",
             "code": code,
@@ -205,7 +209,7 @@ class Provider:
         nonce = str(claims.get("nonce", ""))
         if not secrets.compare_digest(nonce.encode(), journey.nonce.encode()):
             raise NotSignedIn("the answer belongs to another sign-in")
-        person = self._person(await self._complete(known, tokens, claims))
+        person = self._make_person(await self._complete(known, tokens, claims))
         return Arrival(person, str(claims.get("sid") or ""), tokens.refresh_token)
 
     async def renew(self, refresh_token: str, subject: str) -> tuple[str, Person | None]:
@@ -213,12 +217,12 @@ class Provider:
 
         Raises NotSignedIn for a token that isn't good any more, ProviderFailed.
         """
-        known = await self._metadata()
+        known = await self._fetch_metadata()
         form = {"grant_type": "refresh_token", "refresh_token": refresh_token}
         tokens = await self._redeem(known, form)
         claims = await self._check(known, tokens.id_token) if tokens.id_token else {}
         claims = await self._complete(known, tokens, claims)
-        person = self._person(claims) if claims else None
+        person = self._make_person(claims) if claims else None
         if person and person.subject[:SUBJECT_MOST] != subject:  # OpenID Connect Core 12.2
             raise NotSignedIn("the provider told of somebody else")
         return tokens.refresh_token or refresh_token, person
@@ -226,7 +230,7 @@ class Provider:
     async def _complete(
         self, known: _Metadata, tokens: _Tokens, claims: dict[str, Any]
     ) -> dict[str, Any]:
-        """Add what the ID token doesn't tell."""
+        """Add the userinfo endpoint's claims, if the ID token lacks some."""
         if known.userinfo_endpoint and tokens.access_token and not self._is_enough(claims):
             headers = {"Authorization": f"Bearer {tokens.access_token}"}
             more = await _ask_json(self._tls, "GET", known.userinfo_endpoint, headers=headers)
@@ -236,15 +240,15 @@ class Provider:
         return claims
 
     async def leave(self, back: str) -> str:
-        """The page for signing out there, too; "" if the provider has none."""
-        known = await self._metadata()
+        """Return the provider's URL for signing out, or "" if it has none."""
+        known = await self._fetch_metadata()
         asked = {"client_id": self.settings.client_id, "post_logout_redirect_uri": back}
         page = known.end_session_endpoint
-        return _with_query(page, asked) if page else ""
+        return _add_query(page, asked) if page else ""
 
     async def read_farewell(self, token: str) -> Farewell:
-        """OpenID Connect Back-Channel Logout 1.0. Raises NotSignedIn, ProviderFailed."""
-        claims = await self._verify(await self._metadata(), token, ("iat", "iss", "aud"))
+        """Check a back-channel logout token. Raises NotSignedIn, ProviderFailed."""
+        claims = await self._verify(await self._fetch_metadata(), token, ("iat", "iss", "aud"))
         if "nonce" in claims or _FAREWELL not in (claims.get("events") or {}):
             raise NotSignedIn("that is no logout token")
         if abs(time.time() - float(claims["iat"])) > FAREWELL_S:
@@ -254,7 +258,7 @@ class Provider:
             raise NotSignedIn("the logout token doesn't say who it is")
         return found
 
-    async def _metadata(self) -> _Metadata:
+    async def _fetch_metadata(self) -> _Metadata:
         kept, issuer = self._kept, self.settings.issuer
         if kept.metadata is None or time.monotonic() >= kept.until_s:
             url = issuer.rstrip("/") + "/.well-known/openid-configuration"
@@ -276,8 +280,9 @@ class Provider:
             raise NotSignedIn(error) from error
 
     def _authenticate(self, known: _Metadata, form: dict[str, str]) -> dict[str, str]:
-        """Say who we are, in the headers that are returned or else in `form`: never in both, which
-        RFC 6749 2.3 forbids and Okta refuses."""
+        """Put the client's credentials into the returned headers or else into `form`: never both,
+        which RFC 6749 2.3 forbids and Okta refuses.
+        """
         name, secret = self.settings.client_id, self.settings.client_secret
         if secret and "client_secret_basic" in known.token_endpoint_auth_methods_supported:
             pair = f"{quote(name)}:{quote(secret)}"  # RFC 6749 2.3.1
@@ -288,7 +293,7 @@ class Provider:
         return {}
 
     async def _check(self, known: _Metadata, token: str) -> dict[str, Any]:
-        """An ID token's claims."""
+        """Verify an ID token and return its claims."""
         claims = await self._verify(known, token, ("exp", "iat", "iss", "aud", "sub"))
         if claims.get("azp", self.settings.client_id) != self.settings.client_id:
             raise NotSignedIn("the answer is for another program")
@@ -301,7 +306,7 @@ class Provider:
             algorithms = ALGORITHMS & set(known.id_token_signing_alg_values_supported)
             claims: dict[str, Any] = jwt.decode(
                 token,
-                await self._key(known, jwt.get_unverified_header(token)),
+                await self._find_key(known, jwt.get_unverified_header(token)),
                 algorithms=sorted(algorithms),
                 audience=self.settings.client_id,
                 issuer=known.issuer,
@@ -312,7 +317,7 @@ class Provider:
             raise NotSignedIn(error) from error
         return claims
 
-    async def _key(self, known: _Metadata, header: Mapping[str, Any]) -> jwt.PyJWK:
+    async def _find_key(self, known: _Metadata, header: Mapping[str, Any]) -> jwt.PyJWK:
         kept, wanted = self._kept, header.get("kid")
         for _ in range(2):
             for key in kept.keys:
@@ -327,11 +332,11 @@ class Provider:
         raise NotSignedIn("its signature is by a key that the provider doesn't publish")
 
     def _is_enough(self, claims: Mapping[str, Any]) -> bool:
-        """Whether the ID token alone tells all that we want to know."""
+        """Return whether the claims have name, groups and e-mail address."""
         settings = self.settings
         return {settings.name_claim, settings.groups_claim, "email"} <= set(claims)
 
-    def _person(self, claims: Mapping[str, Any]) -> Person:
+    def _make_person(self, claims: Mapping[str, Any]) -> Person:
         email = str(claims.get("email") or "")
         verified = claims.get("email_verified") in {True, "true"}
         return Person(
@@ -361,5 +366,5 @@ def _read_groups(claims: Mapping[str, Any], claim: str) -> frozenset[str] | None
     return frozenset(names | {each.rpartition("/")[2] for each in names if each.startswith("/")})
 
 
-def _with_query(url: str, query: Mapping[str, str]) -> str:
+def _add_query(url: str, query: Mapping[str, str]) -> str:
     return f"{url}{'&' if '?' in url else '?'}{urlencode(query)}"

@@ -40,9 +40,11 @@ _BETWEEN = re.compile(r"[^a-z0-9]+")
 
 @dataclass(frozen=True, slots=True)
 class Person:
-    """`subject` never changes, whatever they are called. `email` only if the company vouches for
-    it. `groups` in lower case; None if nobody knows. `other_name`: for an account, where `name` has
-    letters that no account's has."""
+    """Somebody whom the company knows, by a `subject` that never changes.
+
+    `email` is set only if the company vouches for it. `groups` are in lower case; None if unknown.
+    `other_name` names the account if `name` has letters that account names can't have.
+    """
 
     subject: str
     name: str
@@ -54,7 +56,7 @@ class Person:
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """Who of the company gets which account."""
+    """The settings that decide which account and teams a provider's person gets."""
 
     provider: str
     link: Link
@@ -146,7 +148,7 @@ def find_linked(connection: Connection, rules: Rules, subject: str) -> Account |
 
 
 def link_account(connection: Connection, rules: Rules, subject: str, account: Account) -> None:
-    """In the place of an older link of the account's. Raises LinkedToAnother."""
+    """Link the account with a subject, replacing its older link. Raises LinkedToAnother."""
     holder = find_linked(connection, rules, subject)
     if holder is not None and holder.id != account.id:
         raise LinkedToAnother(holder.name)
@@ -170,8 +172,10 @@ def unlink_account(connection: Connection, provider: str, account: Account) -> N
 
 
 def release_account(connection: Connection, account: Account) -> None:
-    """From the company's log-ins, by an administrator: the next person of this name there gets
-    it. Its access tokens and an administrator's rights go, since they were somebody else's."""
+    """Detach an account from single sign-on, so that the next person of its name gets it.
+
+    Its access tokens, sessions and administrator's rights are removed. Raises NotLinked.
+    """
     mine = outside_logins.c.account_id == account.id
     links_gone = connection.execute(delete(outside_logins).where(mine)).rowcount
     if not links_gone:
@@ -185,7 +189,7 @@ def release_account(connection: Connection, account: Account) -> None:
 
 
 def note_seen(connection: Connection, provider: str, account: Account) -> None:
-    """The company knows them now; who had left is back."""
+    """Record that the provider knows the account's owner now, and end its suspension."""
     mine = (outside_logins.c.provider == provider) & (outside_logins.c.account_id == account.id)
     rested = connection.execute(select(outside_logins.c.is_gone).where(mine)).scalar()
     seen = {"seen_ns": now_ns(), "is_gone": False, "is_warned": False}
@@ -195,7 +199,7 @@ def note_seen(connection: Connection, provider: str, account: Account) -> None:
 
 
 def _find_own(connection: Connection, rules: Rules, person: Person) -> Account | None:
-    """An account that is there already and is theirs: nobody else's, or by the rule."""
+    """Find an existing account for the person: an ownerless one, or one that `link` allows."""
     found = users.find(connection, make_name(person.name))
     if found is not None and found.is_ownerless:
         return found
@@ -247,8 +251,9 @@ def join_teams(
     groups: frozenset[str] | None,
     rules: Sequence[TeamRule],
 ) -> None:
-    """Add the account to the teams of its groups and remove it from those of others; from an
-    organisation with its last team there. Other teams and higher roles are people's own matter."""
+    """Add the account to the mapped teams of its groups and remove it from the other mapped teams;
+    a plain member leaves the organisation with their last team.
+    """
     if not rules:
         return
     if groups is None:

@@ -37,7 +37,7 @@ FRESH_NS = 12 * 3600 * 10**9
 def keep_refresh_token(
     connection: Connection, rules: Rules, account: Account, sealed: str | None, *, old: str = ""
 ) -> None:
-    """Keep it beside the account's link; only in the place of `old`, if that is given."""
+    """Store the token with the account's link; if `old` is given, only in its place."""
     link = outside_logins.c
     mine = (link.provider == rules.provider) & (link.account_id == account.id)
     if old:
@@ -47,7 +47,7 @@ def keep_refresh_token(
 
 @dataclass(frozen=True, slots=True)
 class Renewer:
-    """Belongs to the event loop."""
+    """Uses refresh tokens to learn who is still with the company. Belongs to the event loop."""
 
     provider: Provider
     rules: Rules
@@ -76,6 +76,9 @@ class Renewer:
         return list(connection.execute(select(outside_logins).where(mine, late)))
 
     async def _note(self, link: Row[Any], token: str | None, person: Person | None) -> None:
+        """Store the new token (None: refused), and update the account from the provider's
+        answer.
+        """
         sealed = self.sealer.seal(token) if token else None
 
         def work(connection: Connection) -> None:

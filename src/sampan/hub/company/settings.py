@@ -83,7 +83,7 @@ class Ldap(_Table, frozen=True, kw_only=True):
 
 
 class TeamRule(_Table, frozen=True, kw_only=True):
-    """Of those whom the company knows, who is in `group` is in `team` (ORGANISATION/TEAM)."""
+    """Puts the people in `group` into `team` (ORGANISATION/TEAM)."""
 
     group: str
     team: str
@@ -97,7 +97,7 @@ class Logins(_Table, frozen=True, kw_only=True):
 
 
 def load_logins(path: Path, *, must_exist: bool = True) -> Logins:
-    """Raises BadLogins naming the file and what is wrong."""
+    """Read and check the file. Raises BadLogins, which names it and the mistake."""
     try:
         text = path.read_bytes().decode("utf-8-sig")
     except FileNotFoundError:
@@ -109,7 +109,7 @@ def load_logins(path: Path, *, must_exist: bool = True) -> Logins:
     try:
         found = msgspec.convert(tomllib.loads(text), Logins)
         _check(found)
-        return _with_secrets(found, path)
+        return _read_secrets(found, path)
     except (tomllib.TOMLDecodeError, msgspec.ValidationError, InvalidArgument) as error:
         raise BadLogins(path, error) from error
 
@@ -151,13 +151,13 @@ def _check_ldap(ldap: Ldap) -> None:
 
 
 def host_and_port(url: str) -> tuple[str, str, int]:
-    """Scheme, host and port of a checked server."""
+    """Return scheme, host and port of a server's checked URL."""
     parts = urlsplit(url)
     return parts.scheme, parts.hostname or "", parts.port or PORTS[parts.scheme]
 
 
-def _with_secrets(found: Logins, path: Path) -> Logins:
-    """Files that are named for secrets are read; relative ones lie beside this file."""
+def _read_secrets(found: Logins, path: Path) -> Logins:
+    """Fill in the secrets that are in files; relative paths begin beside `path`."""
     changes = {}
     for table, name in (("mail", "password"), ("oidc", "client_secret"), ("ldap", "bind_password")):
         part = getattr(found, table)

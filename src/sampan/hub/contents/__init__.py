@@ -1,1 +1,1 @@
-"""What is in images: their packages, who has which, and the faults known of them."""
+"""The packages in images, the search for them, and their known vulnerabilities."""

@@ -1,9 +1,9 @@
-"""Known faults of packages: an index over reports that the administrator keeps on this machine.
+"""An index of vulnerability reports that the administrator keeps on this machine.
 
-The reports are files in the form of OSV (https://ossf.github.io/osv-schema): a folder of .json
-files, or of archives as osv.dev offers them (`Debian/all.zip`), or one such archive. The index is
-ROOT/known-faults.db; it is made anew when the files have changed, beside the old one, and can be
-removed at any time.
+The reports are in the format of OSV (https://ossf.github.io/osv-schema): a folder of .json files or
+of archives as osv.dev offers them (`Debian/all.zip`), or one such archive. The index is
+ROOT/known-faults.db. It is rebuilt beside the old one when the files change, and can be removed at
+any time.
 """
 
 import hashlib
@@ -59,16 +59,16 @@ class _Report(msgspec.Struct, frozen=True):
 
 
 class KnownFaults:
-    """All methods block; `find` may be called while `refresh` makes a new index."""
+    """The index. All methods block; `find` may be called while `refresh` rebuilds it."""
 
     def __init__(self, source: Path, root: Path) -> None:
         self._source = source
         self._index = root / INDEX
 
     def refresh(self) -> None:
-        """Read the reports, if they have changed."""
-        stamp = _stamp(self._source)
-        if self._stamp_of_index() == stamp:
+        """Rebuild the index if the reports have changed."""
+        stamp = _hash_files(self._source)
+        if self._read_stamp() == stamp:
             return
         new = self._index.with_suffix(".new")
         new.unlink(missing_ok=True)
@@ -82,7 +82,9 @@ class KnownFaults:
         log.info(fields("known faults read", source=self._source, reports=count))
 
     def find(self, inventory: Inventory) -> Findings:
-        """See FaultFinder."""
+        """Return the vulnerabilities of an image's packages, and the kinds that no report
+        covers.
+        """
         if not self._index.exists():
             return check_nothing(inventory)
         uri = f"{self._index.absolute().as_uri()}?mode=ro&immutable=1"
@@ -99,7 +101,7 @@ class KnownFaults:
         faults = {package: each for package, each in found.items() if each}
         return Findings(faults, tuple(unchecked))
 
-    def _stamp_of_index(self) -> str:
+    def _read_stamp(self) -> str:
         try:
             uri = f"{self._index.absolute().as_uri()}?mode=ro"
             with closing(sqlite3.connect(uri, uri=True)) as connection:
@@ -108,16 +110,16 @@ class KnownFaults:
             return ""
 
 
-def _stamp(source: Path) -> str:
-    """Of the files' names, sizes and times, and of what the index is made like."""
+def _hash_files(source: Path) -> str:
+    """Hash the files' names, sizes and times together with the index's format."""
     total = hashlib.sha256(_FORMAT)
-    for path in _files(source):
+    for path in _list_files(source):
         found = path.stat()
         total.update(f"{path}\0{found.st_size}\0{found.st_mtime_ns}\n".encode(errors="replace"))
     return total.hexdigest()
 
 
-def _files(source: Path) -> Iterator[Path]:
+def _list_files(source: Path) -> Iterator[Path]:
     if not source.is_dir():
         yield source
         return
@@ -129,6 +131,7 @@ def _files(source: Path) -> Iterator[Path]:
 
 
 def _fill(connection: sqlite3.Connection, source: Path) -> int:
+    """Insert all reports and return their number."""
     count = 0
     rows: list[_Row] = []
     for where, data in _read(source):
@@ -138,7 +141,7 @@ def _fill(connection: sqlite3.Connection, source: Path) -> int:
             log.warning(fields("no report of a fault", file=where, reason=error))
             continue
         count += 1
-        rows += _rows(report)
+        rows += _make_rows(report)
         if len(rows) >= _BATCH:
             connection.executemany("INSERT INTO reports VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
             rows = []
@@ -147,8 +150,8 @@ def _fill(connection: sqlite3.Connection, source: Path) -> int:
 
 
 def _read(source: Path) -> Iterator[tuple[str, bytes]]:
-    """Each report with the name of its file."""
-    for path in _files(source):
+    """Yield the file name and the content of each report."""
+    for path in _list_files(source):
         if path.suffix.lower() != ".zip":
             if path.stat().st_size <= _REPORT_BYTES:
                 yield str(path), path.read_bytes()
@@ -162,7 +165,7 @@ def _read(source: Path) -> Iterator[tuple[str, bytes]]:
             log.warning(fields("reports not read", file=path, reason=error))
 
 
-def _rows(report: _Report) -> Iterator[_Row]:
+def _make_rows(report: _Report) -> Iterator[_Row]:
     if report.withdrawn:
         return
     summary = (report.summary or report.details).strip().partition("\n")[0][:_SUMMARY]
@@ -190,7 +193,11 @@ def _find(connection: sqlite3.Connection, inventory: Inventory, package: Package
     )
     found = {
         identifier: Fault(
-            identifier, tuple(aliases.split()), summary, severity, _fix(rest, ecosystem, version)
+            identifier,
+            tuple(aliases.split()),
+            summary,
+            severity,
+            _find_fix(rest, ecosystem, version),
         )
         for identifier, aliases, summary, severity, rest in rows
         if affects(_decode(rest), ecosystem, version)
@@ -209,7 +216,7 @@ def _normalise(ecosystem: str, name: str) -> str:
             return name
 
 
-def _fix(rest: bytes, ecosystem: str, version: str) -> str:
+def _find_fix(rest: bytes, ecosystem: str, version: str) -> str:
     return find_fix(_decode(rest), ecosystem, version)
 
 

@@ -1,9 +1,9 @@
-"""Packages of an image, read from its layers as they are stored.
+"""Read the packages of an image from its stored layers.
 
-From the last layer to the first: what a later layer has or hides (whiteouts, links) an earlier
-one can't show. Only files that say something of packages are looked into.
+Layers are read from the last to the first, so files that a later layer replaces or hides
+(whiteouts, links) are skipped. Only files that can describe packages are opened.
 
-`python -m` of this module is the reader's process (lib/readerprocess.py): its standard input has
+`python -m` of this module is the reader's process (lib/readerprocess.py). Its standard input has
 the layers, each as a size of eight bytes and that many bytes.
 """
 
@@ -32,7 +32,7 @@ _EXECUTABLE = 0o111
 
 
 class TooMuch(DataLoss):
-    """An image has more than is read of it."""
+    """An image exceeds a limit of the scan."""
 
 
 @dataclass(slots=True)
@@ -50,7 +50,7 @@ class Contents:
 
 @dataclass(slots=True)
 class _Shadow:
-    """What the layers read so far show or hide of earlier ones."""
+    """The paths that the layers read so far replace or hide in earlier ones."""
 
     names: set[str] = field(default_factory=set)
     below: set[str] = field(default_factory=set)  # folders whose earlier content is gone
@@ -63,7 +63,7 @@ class _Shadow:
 
 
 def read_layers(layers: Iterable[AbstractContextManager[Readable]]) -> Contents:
-    """`layers`: opened one after the other, the last first. Raises DataLoss."""
+    """Return the release and packages of `layers`, given last layer first. Raises DataLoss."""
     found, shadow, unpacked = Contents(), _Shadow(), _Unpacked()
     for layer in layers:
         with layer as source:
@@ -99,14 +99,16 @@ def _read_layer(reader: TarReader, found: Contents, shadow: _Shadow) -> None:
             own.names.add(f"{folder}/{last[len(_WHITEOUT) :]}".lstrip("/"))
         elif entry.kind is Kind.SYMLINK:
             own.names.add(name)
-        elif entry.kind is Kind.REGULAR and _matters(name, entry) and not shadow.covers(name):
+        elif (
+            entry.kind is Kind.REGULAR and _is_of_interest(name, entry) and not shadow.covers(name)
+        ):
             own.names.add(name)
             _read_file(reader, entry, name, found)
     shadow.names |= own.names
     shadow.below |= own.below
 
 
-def _matters(name: str, entry: Entry) -> bool:
+def _is_of_interest(name: str, entry: Entry) -> bool:
     return name in _RELEASES or bool(entry.mode & _EXECUTABLE) or find_reader(name) is not None
 
 
@@ -119,16 +121,16 @@ def _read_file(reader: TarReader, entry: Entry, name: str, found: Contents) -> N
     else:
         first = bytes(reader.read())
         if first.startswith(ELF):
-            found.add(read_go(chain([first], _rest(reader)), name))
+            found.add(read_go(chain([first], _read_rest(reader)), name))
 
 
-def _rest(reader: TarReader) -> Iterator[bytes]:
+def _read_rest(reader: TarReader) -> Iterator[bytes]:
     while piece := reader.read():
         yield bytes(piece)
 
 
 class _Sent:
-    """One layer on standard input. Whoever has read enough of it leaves the rest to `finish`."""
+    """One layer on standard input; `finish` skips its unread rest."""
 
     def __init__(self, source: BinaryIO, size: int) -> None:
         self._source = source

@@ -59,7 +59,9 @@ class Scanner:
         self._workers = workers
 
     async def scan_new(self) -> None:
-        """Read images until each has been looked into. Cancelled, it leaves the present one."""
+        """Scan all images that haven't been scanned; if cancelled, the present one stays
+        unscanned.
+        """
         await self._database.write(_forget_removed)
         while waiting := await self._database.read(_list_waiting):
             for digest, payload in waiting:
@@ -68,6 +70,7 @@ class Scanner:
                 await self._database.write(partial(_keep, digest, found.release, problem, rows))
 
     async def _read(self, digest: str, payload: bytes) -> tuple[Contents, str]:
+        """Return an image's content, or empty content and the reason why it can't be read."""
         try:
             layers = msgspec.json.decode(payload, type=_Manifest).layers
             if len(layers) > _MOST_LAYERS:
@@ -83,7 +86,7 @@ class Scanner:
             return Contents(), _clean(reason)
 
     def _send(self, layers: Sequence[_Layer], reader: BinaryIO) -> None:
-        """Blocks."""
+        """Write the layers to the reader's process. Blocks."""
         for each in layers:
             if size := self._storage.find_size(each.digest):
                 reader.write(size.to_bytes(SIZE_BYTES, "big"))
@@ -93,7 +96,7 @@ class Scanner:
 
 
 def _list_waiting(connection: Connection) -> list[tuple[str, bytes]]:
-    """Images of every platform; their like that hold other things have no packages."""
+    """Return digest and manifest of the newest unscanned images; artifacts have no packages."""
     unseen = ~select(scans.c.digest).where(scans.c.digest == manifests.c.digest).exists()
     query = (
         select(manifests.c.digest, manifests.c.payload)
@@ -112,13 +115,13 @@ def _forget_removed(connection: Connection) -> None:
 
 
 def _make_rows(digest: str, found: Contents) -> list[dict[str, object]]:
-    """Of the packages that databases take."""
+    """Make a row for each package, leaving out those whose texts a database would refuse."""
     named = {
         (each.kind, each.name, each.version): each
         for each in sorted(found.packages)
         if all(text == _clean(text) for text in _list_texts(each))
     }
-    return [_row(digest, number, each) for number, each in enumerate(named.values())]
+    return [_make_row(digest, number, each) for number, each in enumerate(named.values())]
 
 
 def _keep(
@@ -128,6 +131,7 @@ def _keep(
     rows: Sequence[dict[str, object]],
     connection: Connection,
 ) -> None:
+    """Store a scan, unless another hub has stored one of this image."""
     if connection.execute(select(scans.c.digest).where(scans.c.digest == digest)).first():
         return
     connection.execute(
@@ -145,11 +149,11 @@ def _keep(
 
 
 def _clean(text: str) -> str:
-    """As databases take it."""
+    """Remove unprintable characters and shorten the text to fit its column."""
     return "".join(filter(str.isprintable, text))[:NAME_MOST]
 
 
-def _row(digest: str, number: int, package: Package) -> dict[str, object]:
+def _make_row(digest: str, number: int, package: Package) -> dict[str, object]:
     return {
         "digest": digest,
         "number": number,
@@ -166,7 +170,7 @@ def _list_texts(package: Package) -> tuple[str, ...]:
 
 
 class Watch:
-    """Has threads of its own: reading an image takes seconds."""
+    """Scans new images and reads changed reports, in threads of its own."""
 
     def __init__(
         self, database: Database, storage: StorageDriver, *, known_faults: str, root: Path

@@ -1,4 +1,4 @@
-"""Which images have a package, and which packages an image has; under a caller's eyes."""
+"""List an image's packages, and find the images that have a package and that a caller may see."""
 
 from collections.abc import Mapping, Sequence
 from typing import Protocol
@@ -24,7 +24,7 @@ PAGE = 50
 
 @dataclass(frozen=True, slots=True)
 class Package:
-    """`origin` is the source package, which distributions report faults of."""
+    """An installed package; `origin` is its source package, which distributions' reports name."""
 
     kind: str
     name: str
@@ -35,7 +35,7 @@ class Package:
 
 @dataclass(frozen=True, slots=True)
 class Inventory:
-    """What was read of one image. `problem`: why nothing was found."""
+    """The result of scanning one image; `problem` says why the scan failed."""
 
     distribution: str
     release: str
@@ -46,7 +46,7 @@ class Inventory:
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """`fixed` is the version that ends it, of the source package; "" if there is none yet."""
+    """A vulnerability; `fixed` is the source package's version that fixes it, "" if none yet."""
 
     id: str
     aliases: tuple[str, ...]
@@ -57,27 +57,28 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Findings:
-    """The faults of the packages that have some. `unchecked` are the kinds of packages (`rpm`) that
-    no report is about: nobody knows whether they have any."""
+    """The vulnerabilities of each affected package. `unchecked` are the kinds of packages (`rpm`)
+    that no report covers.
+    """
 
     faults: Mapping[Package, Sequence[Fault]]
     unchecked: tuple[str, ...]
 
 
 class FaultFinder(Protocol):
-    """Used by pages and API; blocks."""
+    """Looks up vulnerabilities for pages and the API; blocks."""
 
     def find(self, inventory: Inventory) -> Findings: ...
 
 
 def check_nothing(inventory: Inventory) -> Findings:
-    """Return what is known of an image without any reports."""
+    """Return the findings for a hub without reports: every kind of package is unchecked."""
     return Findings({}, tuple(sorted({each.kind for each in inventory.packages})))
 
 
 @dataclass(frozen=True, slots=True)
 class Hit:
-    """An image that has the package, by a tag that leads to it."""
+    """A package found in an image, with a tag that leads to the image."""
 
     namespace: str
     repository: str
@@ -100,7 +101,7 @@ _COLUMNS = (
 
 
 def find_inventory(connection: Connection, digest: str) -> Inventory | None:
-    """None until the image was looked into. Doesn't ask who wants to know."""
+    """Return an image's scan, or None before there is one. Checks no rights."""
     row = connection.execute(select(scans).where(scans.c.digest == digest)).first()
     if row is None:
         return None
@@ -119,11 +120,14 @@ def find_inventory(connection: Connection, digest: str) -> Inventory | None:
 def find_images(
     connection: Connection, caller: Caller, words: str, *, limit: int = PAGE, offset: int = 0
 ) -> tuple[Sequence[Hit], int]:
-    """One page, and how many there are. `words`: a name and, if wanted, how the version begins."""
+    """Return one page of images that have a package, and the number of all.
+
+    `words` are the package's name and, optionally, the beginning of its version.
+    """
     wanted = _match(words)
     if wanted is None:
         return (), 0
-    leads = _leads()
+    leads = _select_tagged_images()
     query = (
         select(
             namespaces.c.name.label("namespace"),
@@ -168,7 +172,9 @@ def find_images(
 
 
 def _match(words: str) -> ColumnElement[bool] | None:
-    """`openssl`, `openssl 3.0.11`, `openssl=3.0.11`, `libssl*`; the source package counts, too."""
+    """Make a condition for `openssl`, `openssl 3.0`, `openssl=3.0` or `libssl*`, on the name of a
+    package or of its source.
+    """
     given = words.replace("==", "=").replace("=", " ").split()
     if not given:
         return None
@@ -183,8 +189,8 @@ def _match(words: str) -> ColumnElement[bool] | None:
     return wanted
 
 
-def _leads() -> Subquery:
-    """Each tag with the images that it leads to: itself, or those in its index."""
+def _select_tagged_images() -> Subquery:
+    """Select each tag with its images: its own manifest, and those in its index."""
     columns = (tags.c.repository_id, tags.c.name.label("tag"), tags.c.pushed_ns)
     direct = select(*columns, tags.c.digest)
     inside = select(*columns, manifest_references.c.target_digest.label("digest")).join(

@@ -1,7 +1,7 @@
-"""Whether a fault's report is about a version. Pure.
+"""Decide whether a vulnerability report affects a version. Pure.
 
-Reports have the form of OSV: lists of versions, and ranges of events (introduced, fixed, ...), each
-in the order of the package's ecosystem. A version that nobody can read is in no range.
+OSV reports have lists of versions, and ranges of events (introduced, fixed, ...) that are ordered
+as the package's ecosystem orders versions. A version that can't be parsed is in no range.
 """
 
 from collections.abc import Callable, Sequence
@@ -52,14 +52,14 @@ class Range(msgspec.Struct, frozen=True):
 
 
 class Affected(msgspec.Struct, frozen=True):
-    """What a report says of one package."""
+    """The versions of one package that a report affects."""
 
     ranges: list[Range] = []
     versions: list[str] = []
 
 
 def name_ecosystem(kind: str, distribution: str, release: str) -> str:
-    """Where reports of such a package are; "" if nobody writes them."""
+    """Return OSV's ecosystem for such a package, or "" if it has no reports."""
     if kind in _LANGUAGES:
         return _LANGUAGES[kind]
     name = _DISTRIBUTIONS.get(distribution)
@@ -67,7 +67,7 @@ def name_ecosystem(kind: str, distribution: str, release: str) -> str:
 
 
 def simplify(ecosystem: str) -> str:
-    """`Ubuntu:22.04:LTS` is what its images call 22.04."""
+    """Drop `:LTS` from an ecosystem's name, which images don't have in their release."""
     return ecosystem.removesuffix(":LTS")
 
 
@@ -82,7 +82,7 @@ def affects(report: Affected, ecosystem: str, version: str) -> bool:
 
 
 def find_fix(report: Affected, ecosystem: str, version: str) -> str:
-    """The first version after this one that has the fault no more; "" if there is none."""
+    """Return the first later version that fixes the vulnerability, or "" if there is none."""
     order = ecosystem.partition(":")[0]
     mine = _parse(order, version)
     if mine is None:
@@ -93,9 +93,9 @@ def find_fix(report: Affected, ecosystem: str, version: str) -> str:
 
 
 def _is_within(events: Sequence[Event], order: str, mine: Any) -> bool:
-    """The last event at or before the version decides."""
+    """Return whether the version is affected: the last event at or before it decides."""
     is_affected = False
-    for event in sorted(events, key=lambda each: _place(order, each)):
+    for event in sorted(events, key=lambda each: _rank(order, each)):
         if event.introduced:
             if event.introduced == "0" or _is_at_least(order, mine, event.introduced):
                 is_affected = True
@@ -108,8 +108,8 @@ def _is_within(events: Sequence[Event], order: str, mine: Any) -> bool:
     return is_affected
 
 
-def _place(order: str, event: Event) -> Any:
-    """Ranges may be written in any order."""
+def _rank(order: str, event: Event) -> Any:
+    """Return the key that sorts events by version; reports may list them in any order."""
     text = event.introduced or event.fixed or event.last_affected
     parsed = None if text == "0" else _parse(order, text)
     return (parsed is not None, parsed if parsed is not None else 0)
@@ -122,7 +122,7 @@ def _is_at_least(order: str, mine: Any, text: str) -> bool:
 
 @lru_cache(maxsize=10_000)
 def _parse(order: str, text: str) -> Any:
-    """None if that is no version there. `order`: the ecosystem's name."""
+    """Parse a version of the ecosystem `order`; None if it isn't one."""
     if order not in _ORDERS or not text:
         return None
     try:

@@ -38,7 +38,9 @@ class Copier:
         self._looked_at: set[str] = set()  # whose referrers are copied
 
     async def copy_tag(self, tag: str) -> bool:
-        """False if the target has it already. Raises ErrorAnswer, Unreachable, DataLoss."""
+        """Copy a tag with its signatures; return False if the target had it already. Raises
+        ErrorAnswer, Unreachable, DataLoss.
+        """
         subject = belongs_to(tag)
         if subject and name_listing(subject) == tag:  # the target may have a list of its own
             referrers = await list_referrers(self._source, subject)
@@ -57,7 +59,7 @@ class Copier:
         return is_new
 
     async def _copy_referrers(self, digest: str, referrers: Referrers, depth: int) -> bool:
-        """Copy signatures and the like with their own. False if the target had them all."""
+        """Copy signatures and the like, and theirs; return False if the target had them all."""
         is_new = False
         for each in referrers.entries if depth else ():
             is_new |= await self._copy_manifest(each, 1)
@@ -71,14 +73,14 @@ class Copier:
         return is_new
 
     async def _copy_tagged(self, digest: str) -> None:
-        """cosign's, whose tags are made of the image's digest."""
+        """Copy cosign's signatures and attestations, whose tags are made of the image's digest."""
         for suffix in _SUFFIXES:
             tag = digest.replace(":", "-") + suffix
             if await _ask_digest(self._source, tag):
                 await self.copy_tag(tag)
 
     async def _copy_manifest(self, wanted: Descriptor, depth: int) -> bool:
-        """False if the target has it already."""
+        """Copy a manifest with its content; return False if the target had it already."""
         if await self._pusher.has_manifest(wanted.digest):
             return False
         found = await fetch_manifest(self._source, wanted.digest)
@@ -104,7 +106,7 @@ class Copier:
 
 
 async def _ask_digest(repository: Repository, tag: str) -> str:
-    """By HEAD, which registries don't count as a pull. "" if it isn't there, or they don't say."""
+    """Return a tag's digest, or "" if unknown. Uses HEAD, which doesn't count as a pull."""
     try:
         async with repository.request("HEAD", f"manifests/{tag}", headers=_ACCEPT) as response:
             return response.headers.get("Docker-Content-Digest", "")

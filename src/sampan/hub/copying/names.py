@@ -1,6 +1,6 @@
-"""From where to where: one side is this hub, the other a registry. Pure.
+"""Source and target of a copy: one is on this hub, the other in another registry. Pure.
 
-crew/*                    -> reg.example/team/*         what * stands for is the same on both sides
+crew/*                    -> reg.example/team/*         * stands for the same on both sides
 docker.io/library/python  -> mirrors/python
 http://10.0.0.5:5000/app  -> crew/app                   the scheme only where it isn't https
 """
@@ -18,7 +18,7 @@ _HTTP = ("http://", "https://")
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """`host` is "" for this hub; `name` may have one `*`."""
+    """One side of a copy; `host` is "" for this hub, and `name` may have one `*`."""
 
     host: str
     name: str
@@ -33,7 +33,9 @@ class Place:
         return "*" in self.name
 
     def match(self, name: str) -> str | None:
-        """What `*` stands for; "" without one; None if the name doesn't fit."""
+        """Return the part of `name` that `*` stands for ("" without `*`); None if it doesn't
+        match.
+        """
         before, star, after = self.name.partition("*")
         if not star:
             return "" if name == self.name else None
@@ -70,6 +72,6 @@ def check_pair(source: Place, target: Place) -> None:
 
 
 def wants_tag(patterns: Iterable[str], tag: str) -> bool:
-    """No pattern: every tag."""
+    """Return whether the tag matches one of the patterns; without patterns all tags do."""
     given = list(patterns)
     return not given or matches_any(tag, given)

@@ -32,7 +32,7 @@ LEAST_EVERY_S = 60
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
-    """A new rule. `secret` is sealed."""
+    """A rule to create; `secret` is the sealed password for the other registry."""
 
     name: str
     source: str
@@ -80,7 +80,7 @@ class CopyNotFound(NotFound):
 
 
 def add(connection: Connection, wanted: Wanted, creator: str) -> None:
-    """It begins at once. Raises InvalidArgument, AlreadyExists."""
+    """Create a rule, which is due at once. Raises InvalidArgument, AlreadyExists."""
     name = wanted.name.strip()
     if not 1 <= len(name) <= 100 or not name.isprintable():
         raise InvalidArgument("a copy's name has 1 to 100 characters")
@@ -116,40 +116,42 @@ def remove(connection: Connection, name: str) -> None:
 
 
 def run_now(connection: Connection, name: str) -> None:
-    """The running hub sees it within seconds."""
+    """Make the rule due; a running hub starts it within seconds. Raises CopyNotFound."""
     change = update(copies).where(copies.c.name == name).values(due_ns=time.time_ns())
     if not connection.execute(change).rowcount:
         raise CopyNotFound(name)
 
 
 def list_rules(connection: Connection) -> list[Rule]:
-    return [_rule(row) for row in connection.execute(select(copies).order_by(copies.c.name))]
+    return [_make_rule(row) for row in connection.execute(select(copies).order_by(copies.c.name))]
 
 
 def get_rule(connection: Connection, name: str) -> Rule:
     row = connection.execute(select(copies).where(copies.c.name == name)).first()
     if row is None:
         raise CopyNotFound(name)
-    return _rule(row)
+    return _make_rule(row)
 
 
 def is_due(connection: Connection) -> bool:
     return (
-        connection.execute(select(copies.c.id).where(_due(time.time_ns())).limit(1)).first()
+        connection.execute(
+            select(copies.c.id).where(_is_claimable(time.time_ns())).limit(1)
+        ).first()
         is not None
     )
 
 
-def _due(now: int) -> ColumnElement[bool]:
-    """Those that should begin, and that no other hub is at."""
+def _is_claimable(now: int) -> ColumnElement[bool]:
+    """Return a condition on `copies`: the rule is due, and no hub is running it."""
     free = or_(copies.c.claimed_ns.is_(None), copies.c.claimed_ns < now - CLAIM_NS)
     return copies.c.is_active & (copies.c.due_ns <= now) & free
 
 
 def claim_due(connection: Connection) -> Rule | None:
-    """None if another hub was faster."""
+    """Claim the rule that is due longest for this hub; None if there is none."""
     now = time.time_ns()
-    due = _due(now)
+    due = _is_claimable(now)
     row = connection.execute(select(copies).where(due).order_by(copies.c.due_ns).limit(1)).first()
     if row is None:
         return None
@@ -158,11 +160,11 @@ def claim_due(connection: Connection) -> Rule | None:
         .where(copies.c.id == row.id, due)
         .values(claimed_ns=now, begun_ns=now, log="")  # still due, in case this hub dies
     )
-    return _rule(row) if taken.rowcount else None
+    return _make_rule(row) if taken.rowcount else None
 
 
 def renew(connection: Connection, rule: Rule, log: str) -> bool:
-    """False if the rule was removed meanwhile."""
+    """Extend the claim and store the log so far; return False if the rule was removed."""
     values = {"claimed_ns": time.time_ns(), "log": log[-LOG_MOST:]}
     return bool(
         connection.execute(update(copies).where(copies.c.id == rule.id).values(values)).rowcount
@@ -170,7 +172,9 @@ def renew(connection: Connection, rule: Rule, log: str) -> bool:
 
 
 def end(connection: Connection, rule: Rule, *, copied: int, problem: str, log: str) -> None:
-    """The next time counts from its begin; who asked for one meanwhile gets it now."""
+    """Record a run's result and set the next time, counted from its start; a run that was requested
+    meanwhile stays due.
+    """
     following = copies.c.begun_ns + rule.every_s * 10**9 if rule.every_s else null()
     connection.execute(
         update(copies)
@@ -187,7 +191,7 @@ def end(connection: Connection, rule: Rule, *, copied: int, problem: str, log: s
 
 
 def find_administrator(connection: Connection) -> str:
-    """Whose rights a rule made by command has. Raises NotFound."""
+    """Return the administrator whose rights a rule made by command has. Raises NotFound."""
     query = (
         select(namespaces.c.name)
         .join(accounts, accounts.c.id == namespaces.c.id)
@@ -200,7 +204,7 @@ def find_administrator(connection: Connection) -> str:
     return str(found)
 
 
-def _rule(row: Row[tuple[object, ...]]) -> Rule:
+def _make_rule(row: Row[tuple[object, ...]]) -> Rule:
     return make_record(
         Rule,
         row,

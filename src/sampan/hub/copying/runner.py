@@ -1,8 +1,8 @@
-"""Does the copies that are due, side by side, as a client of both registries.
+"""Run the copies that are due, side by side, as a client of both registries.
 
-Of this hub, too: so a copy obeys what everybody's push obeys (rights of the rule's maker, quotas,
-immutable tags) and shows in the audit log and webhooks. What failed is tried again at the rule's
-next time; what is there already isn't sent again.
+Being a client of this hub too, a copy obeys the same rules as any push (the rights of the rule's
+maker, quotas, immutable tags) and shows in the audit log and in webhooks. Failed tags are tried
+again in the rule's next run; content that the target has isn't sent again.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ class _Catalog(msgspec.Struct, frozen=True):
 
 
 class Runner:
-    """`own` is HOST:PORT of this hub, as it reaches itself."""
+    """Runs copy rules. `own` is the HOST:PORT at which this hub reaches itself."""
 
     def __init__(
         self,
@@ -111,7 +111,7 @@ class Runner:
         log.info(fields("copied", rule=rule.name, tags=journal.copied, problem=problem or None))
 
     async def _renew(self, rule: Rule, journal: "_Journal") -> None:
-        """People see how far it is, other hubs that somebody is at it."""
+        """Store the log and extend the rule's claim every few seconds, until cancelled."""
         while True:
             await asyncio.sleep(RENEW_S / 30)
             await self._database.write(
@@ -135,10 +135,10 @@ class Runner:
     async def _copy_repository(
         self, registries: Registries, rule: Rule, source: str, target: str, journal: "_Journal"
     ) -> None:
-        """A tag that fails doesn't keep the others from going."""
-        reference = self._reference(rule.source, source)
+        """Copy the wanted tags of one repository; a failing tag doesn't stop the others."""
+        reference = self._make_reference(rule.source, source)
         found = await Resolver(registries).tags(
-            reference, credentials=self._credentials(rule, rule.source, source, PULL)
+            reference, credentials=self._make_credentials(rule, rule.source, source, PULL)
         )
         wanted = [tag for tag in found if wants_tag(rule.tags, tag)]
         if not wanted:
@@ -158,7 +158,7 @@ class Runner:
                 journal.note(f"{source}:{tag}", target, is_new=is_new)
 
     async def _list_names(self, registries: Registries, rule: Rule) -> Sequence[tuple[str, str]]:
-        """Names on both sides."""
+        """Return the source and target name of each repository that the rule covers."""
         if not rule.source.is_pattern:
             return [(rule.source.name, rule.target.name)]
         if rule.source.is_here:
@@ -188,15 +188,15 @@ class Runner:
     async def _open(
         self, registries: Registries, rule: Rule, place: Place, name: str, actions: str
     ) -> Repository:
-        credentials = self._credentials(rule, place, name, actions)
+        credentials = self._make_credentials(rule, place, name, actions)
         return await registries.repository(
-            self._reference(place, name), credentials, actions=actions
+            self._make_reference(place, name), credentials, actions=actions
         )
 
-    def _reference(self, place: Place, name: str) -> Reference:
+    def _make_reference(self, place: Place, name: str) -> Reference:
         return Reference(place.host or self._own, name)
 
-    def _credentials(self, rule: Rule, place: Place, name: str, actions: str) -> Credentials:
+    def _make_credentials(self, rule: Rule, place: Place, name: str, actions: str) -> Credentials:
         if place.is_here:
             return Credentials(registry_token=self._make_token(rule.creator, name, actions))
         if not rule.username:
@@ -205,7 +205,7 @@ class Runner:
 
 
 class _Journal:
-    """What people read on the rule's page."""
+    """The log and the result of one run, as shown on the rule's page."""
 
     def __init__(self) -> None:
         self._lines: list[str] = []
@@ -236,7 +236,7 @@ def _list_repositories(connection: Connection) -> list[str]:
 
 
 def _find_pushed(connection: Connection) -> list[str]:
-    """Rules that begin at a push, where a tag has moved since they last began."""
+    """Return the names of rules that run at a push, if a tag has moved since their last start."""
     waiting = (rule for rule in rules.list_rules(connection) if rule.at_push)
     return [rule.name for rule in waiting if not rule.is_running and _has_moved(connection, rule)]
 

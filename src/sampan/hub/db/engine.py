@@ -59,7 +59,7 @@ class SharedConnections(Unsupported):
 
 
 class BadValue(InvalidArgument):
-    """What somebody sent can't be in a database: text with a NUL."""
+    """A client sent text with a NUL, which PostgreSQL can't store."""
 
     def __init__(self) -> None:
         super().__init__("text with characters that can't be stored")
@@ -70,7 +70,7 @@ def default_url(root: Path) -> str:
 
 
 class Database:
-    """Owner of the connections. Transactions of one thread don't nest."""
+    """Owns the connections and runs transactions, which don't nest within a thread."""
 
     def __init__(self, url: str, workers: Workers) -> None:
         self._workers = workers
@@ -91,17 +91,17 @@ class Database:
             return await self._workers.run(self.write_now, work)
 
     def read_now(self, work: Work[Result]) -> Result:
-        return self._attempts(work, writes=False)
+        return self._run_with_retries(work, writes=False)
 
     def write_now(self, work: Work[Result]) -> Result:
         with self._writer:
             self._written += 1
             if self._written % SPARE_EVERY == 0:
                 self._keep_spare_pages()
-            return self._attempts(work, writes=True)
+            return self._run_with_retries(work, writes=True)
 
     def keep_spare(self) -> None:
-        """For a hub that runs: on a full disk things can still be removed (SQLite's alone)."""
+        """Reserve pages and log space, so that SQLite can still delete rows on a full disk."""
         with self._writer:
             self._keep_spare_pages()
         path = self._engine.url.database
@@ -119,18 +119,19 @@ class Database:
         finally:
             connection.close()
 
-    def _attempts(self, work: Work[Result], *, writes: bool) -> Result:
+    def _run_with_retries(self, work: Work[Result], *, writes: bool) -> Result:
+        """Run a transaction, again if a deadlock or a lost connection ended it."""
         for attempt in range(1, ATTEMPTS + 1):
             try:
-                return self._once(work, writes=writes)
+                return self._run_once(work, writes=writes)
             except (OperationalError, InterfaceError) as error:
-                if attempt == ATTEMPTS or not _worth_repeating(error):
+                if attempt == ATTEMPTS or not _is_worth_repeating(error):
                     raise DatabaseUnavailable(error) from error
             except DataError as error:  # PostgreSQL's; SQLite takes and finds such text
                 raise BadValue from error
         raise AssertionError
 
-    def _once(self, work: Work[Result], *, writes: bool) -> Result:
+    def _run_once(self, work: Work[Result], *, writes: bool) -> Result:
         with self._engine.connect() as connection:
             if writes:
                 connection = connection.execution_options(**{_IMMEDIATE: True})
@@ -140,15 +141,18 @@ class Database:
                 return work(connection)
 
     def connect_alone(self) -> Connection:
-        """A connection outside of transactions and of the pool, for locks: the caller closes it."""
+        """Open a connection outside of transactions and the pool, for locks; the caller closes
+        it.
+        """
         connection = self._engine.connect().execution_options(isolation_level="AUTOCOMMIT")
         connection.detach()
         return connection
 
     def check_connections(self) -> None:
-        """Raises SharedConnections where locks wouldn't end with the connection that took them.
+        """Raise SharedConnections behind a pooler that lends connections by transaction.
 
-        Such a pooler gives the server's process that has just answered one client to the next.
+        Locks wouldn't end with their connection there. Such a pooler gives the server process that
+        has just answered one client to the next.
         """
         if self.is_sqlite:
             return
@@ -171,16 +175,16 @@ def _engine(url: str) -> Engine:
     except (sqlalchemy.exc.ArgumentError, ValueError) as error:
         raise InvalidArgument(f"invalid database URL: {error}") from error
     if parsed.drivername in {"postgresql", "postgres", "postgresql+psycopg"}:
-        return _postgresql(parsed.set(drivername="postgresql+psycopg"))
+        return _open_postgresql(parsed.set(drivername="postgresql+psycopg"))
     if parsed.drivername in {"sqlite", "sqlite+pysqlite"}:
-        return _sqlite(parsed)
+        return _open_sqlite(parsed)
     raise Unsupported(
         f"databases of the kind {parsed.drivername} are not supported",
         hint="use sqlite:///PATH or postgresql://USER@HOST/NAME",
     )
 
 
-def _postgresql(url: sqlalchemy.URL) -> Engine:
+def _open_postgresql(url: sqlalchemy.URL) -> Engine:
     try:
         return sqlalchemy.create_engine(
             url,
@@ -195,7 +199,7 @@ def _postgresql(url: sqlalchemy.URL) -> Engine:
         ) from error
 
 
-def _sqlite(url: sqlalchemy.URL) -> Engine:
+def _open_sqlite(url: sqlalchemy.URL) -> Engine:
     if url.database and not url.database.startswith((":memory:", "file:")):
         _close_to_others(Path(url.database).resolve())
     engine = sqlalchemy.create_engine(
@@ -212,9 +216,9 @@ def _sqlite(url: sqlalchemy.URL) -> Engine:
 
 
 def _close_to_others(path: Path) -> None:
-    """Hashes of passwords and private manifests are in it, whatever the umask and the folder are.
+    """Make the database's files private to their owner: they hold password hashes.
 
-    SQLite gives its files beside the database the database's mode.
+    SQLite gives the files that it makes later the database's mode.
     """
     with suppress(OSError):  # what can't be made here SQLite tells better
         # O_EXCL: closing a file that is there would end this process's locks on it
@@ -241,5 +245,5 @@ def _begin_sqlite(connection: Connection) -> None:
     connection.exec_driver_sql("BEGIN IMMEDIATE" if immediate else "BEGIN")
 
 
-def _worth_repeating(error: DBAPIError) -> bool:
+def _is_worth_repeating(error: DBAPIError) -> bool:
     return error.connection_invalidated or getattr(error.orig, "sqlstate", None) in _AGAIN

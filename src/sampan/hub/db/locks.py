@@ -1,6 +1,6 @@
-"""Locks that all processes share which use one PostgreSQL database.
+"""Locks between the processes that share a database: for garbage collection and for jobs.
 
-Advisory ones of a connection of their own: whoever is killed has lost them with it.
+On PostgreSQL they are advisory locks on a connection of their own, so a killed process loses them.
 """
 
 import asyncio
@@ -29,14 +29,14 @@ LOOK_EVERY_S = 3.0
 
 @contextmanager
 def hold(database: Database, number: int) -> Iterator[None]:
-    """Blocks until nobody else has it."""
+    """Hold an advisory lock, blocking until no other process has it."""
     with database.connect_alone() as connection:
         connection.exec_driver_sql(f"SELECT pg_advisory_lock({number})")
         yield
 
 
 class Turn:
-    """A lock that is had for long. Methods block; one caller at a time."""
+    """An advisory lock that is held for long. Methods block; one caller at a time."""
 
     def __init__(self, database: Database, number: int) -> None:
         self._database = database
@@ -44,7 +44,9 @@ class Turn:
         self._connection: Connection | None = None
 
     def take(self) -> bool:
-        """False while another process has it, or the database is away."""
+        """Try to take the lock; return False while another process has it or the database is
+        away.
+        """
         try:
             self._connection = self._database.connect_alone()
             query = f"SELECT pg_try_advisory_lock({self._number})"
@@ -56,7 +58,7 @@ class Turn:
         return False
 
     def is_held(self) -> bool:
-        """Lost with the connection: another process may have it by now."""
+        """Return whether the lock is still held: it is lost with the connection."""
         if self._connection is None:
             return False
         try:
@@ -73,7 +75,10 @@ class Turn:
 
 
 async def take_turns(turn: Turn, workers: Workers, start: Callable[[TaskGroup], None]) -> None:
-    """Until cancelled. `start` begins the jobs in a group that ends when the turn is lost."""
+    """Run the jobs whenever this hub holds the lock, until cancelled.
+
+    `start` starts them in a group that is cancelled when the lock is lost.
+    """
     try:
         while True:
             if await workers.run(turn.take):
@@ -89,7 +94,11 @@ async def take_turns(turn: Turn, workers: Workers, start: Callable[[TaskGroup], 
 
 
 class SweepLock:
-    """Blocks the thread. Each holder opens the file anew, so threads exclude each other too."""
+    """Held by the garbage collection for each batch of blobs that it removes.
+
+    A push that meets a blob in state `deleting` waits here. The lock is a file in the root, with
+    PostgreSQL also an advisory lock. It blocks, and excludes threads as well as processes.
+    """
 
     def __init__(self, path: Path, database: Database | None = None) -> None:
         self._path = path

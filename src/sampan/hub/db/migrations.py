@@ -37,7 +37,7 @@ _versions = Table(
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """Tables in the order of their references, and the steps that led to them."""
+    """One part's tables, in the order of their references, and its migration steps."""
 
     name: str
     tables: tuple[Table, ...]
@@ -67,6 +67,7 @@ def migrate(database: Database, parts: Sequence[Part]) -> None:
 
 
 def _bring_up(connection: Connection, part: Part) -> None:
+    """Create a part's tables, or run its missing steps. Raises NewerSchema."""
     found = connection.execute(
         select(_versions.c.version).where(_versions.c.part == part.name)
     ).scalar_one_or_none()

@@ -49,8 +49,8 @@ BLOB, MANIFEST = "blob", "manifest"
 USER, ORGANISATION = "user", "organisation"
 
 
-def _sorted(length: int) -> TypeEngine[str]:
-    """Text that sorts by its bytes in both databases: pages of lists rely on it."""
+def _make_sorted_text(length: int) -> TypeEngine[str]:
+    """Return a text type that sorts by bytes in both databases, as pages of lists need."""
     return String(length).with_variant(String(length, collation="C"), "postgresql")
 
 
@@ -62,11 +62,11 @@ def make_reference(
     return Column(name, Identifier, key, primary_key=primary_key, nullable=nullable)
 
 
-def _digest(name: str = "digest", *, primary_key: bool = False) -> Column[str]:
+def _make_digest(name: str = "digest", *, primary_key: bool = False) -> Column[str]:
     return Column(name, String(DIGEST_LENGTH), primary_key=primary_key, nullable=False)
 
 
-def _is_released() -> Column[bool]:
+def _make_released_flag() -> Column[bool]:
     return Column("is_released", Boolean, nullable=False, server_default=false())
 
 
@@ -74,7 +74,7 @@ namespaces = Table(
     "namespaces",
     metadata,
     Column("id", Identifier, primary_key=True),
-    Column("name", _sorted(255), nullable=False, unique=True),
+    Column("name", _make_sorted_text(255), nullable=False, unique=True),
     Column("kind", String(16), nullable=False),  # USER or ORGANISATION
     Column("created_ns", BigInteger, nullable=False),
     Column("quota_bytes", BigInteger),  # NULL: as the hub's settings say; 0: unlimited
@@ -86,7 +86,7 @@ repositories = Table(
     metadata,
     Column("id", Identifier, primary_key=True),
     Column("namespace_id", Identifier, ForeignKey("namespaces.id"), nullable=False),
-    Column("name", _sorted(255), nullable=False),  # without the namespace
+    Column("name", _make_sorted_text(255), nullable=False),  # without the namespace
     Column("is_private", Boolean, nullable=False, server_default=false()),
     Column("description", String(255), nullable=False, server_default=""),
     Column("full_description", Text, nullable=False, server_default=""),
@@ -105,7 +105,7 @@ former_names = Table(
     "former_names",
     metadata,
     make_reference("namespace_id", "namespaces.id"),
-    Column("name", _sorted(255), nullable=False),
+    Column("name", _make_sorted_text(255), nullable=False),
     make_reference("repository_id", "repositories.id"),
     PrimaryKeyConstraint("namespace_id", "name"),
     Index("former_names_by_repository", "repository_id"),
@@ -114,7 +114,7 @@ former_names = Table(
 blobs = Table(
     "blobs",
     metadata,
-    _digest(primary_key=True),
+    _make_digest(primary_key=True),
     Column("size", BigInteger, nullable=False),
     Column("state", String(16), nullable=False, server_default=LIVE),
     Column("created_ns", BigInteger, nullable=False),
@@ -127,7 +127,7 @@ repository_blobs = Table(
     make_reference("repository_id", "repositories.id", primary_key=True),
     Column("digest", String(DIGEST_LENGTH), ForeignKey("blobs.digest"), primary_key=True),
     Column("touched_ns", BigInteger, nullable=False),
-    _is_released(),
+    _make_released_flag(),
     Index("repository_blobs_by_digest", "digest"),
 )
 
@@ -135,7 +135,7 @@ manifests = Table(
     "manifests",
     metadata,
     make_reference("repository_id", "repositories.id", primary_key=True),
-    _digest(primary_key=True),
+    _make_digest(primary_key=True),
     Column("media_type", String(255), nullable=False),
     Column("size", BigInteger, nullable=False),  # of the manifest itself
     Column("payload", LargeBinary, nullable=False),
@@ -149,7 +149,7 @@ manifests = Table(
     Column("pusher", String(255)),
     Column("pushed_ns", BigInteger, nullable=False),
     Column("touched_ns", BigInteger, nullable=False),
-    _is_released(),
+    _make_released_flag(),
     Index("manifests_by_subject", "repository_id", "subject_digest"),
 )
 
@@ -157,9 +157,9 @@ manifest_references = Table(
     "manifest_references",
     metadata,
     make_reference("repository_id", "repositories.id", primary_key=True),
-    _digest("manifest_digest", primary_key=True),
+    _make_digest("manifest_digest", primary_key=True),
     Column("kind", String(16), primary_key=True),  # BLOB or MANIFEST
-    _digest("target_digest", primary_key=True),
+    _make_digest("target_digest", primary_key=True),
     ForeignKeyConstraint(
         ["repository_id", "manifest_digest"],
         ["manifests.repository_id", "manifests.digest"],
@@ -172,8 +172,8 @@ tags = Table(
     "tags",
     metadata,
     make_reference("repository_id", "repositories.id", primary_key=True),
-    Column("name", _sorted(128), primary_key=True),
-    _digest(),
+    Column("name", _make_sorted_text(128), primary_key=True),
+    _make_digest(),
     Column("pusher", String(255)),
     Column("pushed_ns", BigInteger, nullable=False),
     Column("pulled_ns", BigInteger),
@@ -198,7 +198,7 @@ push_events = Table(
     Column("id", Identifier, primary_key=True),  # ascends: who consumes remembers or deletes
     make_reference("repository_id", "repositories.id"),
     Column("tag", String(128), nullable=False),
-    _digest(),
+    _make_digest(),
     Column("media_type", String(255), nullable=False),
     Column("pusher", String(255)),
     Column("time_ns", BigInteger, nullable=False),

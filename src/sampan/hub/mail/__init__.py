@@ -1,1 +1,1 @@
-"""Letters of the hub: what they say, and the way to the mail server."""
+"""The hub's e-mails: their texts, and their delivery to the mail server."""

@@ -1,4 +1,4 @@
-"""What the hub writes to people: plain text, a link to its own pages."""
+"""The texts of the hub's e-mails, and limits on how many are sent."""
 
 from typing import Protocol
 
@@ -19,14 +19,16 @@ class Letter:
 
 
 class Outbox(Protocol):
-    """See outbox.py."""
+    """Queues an e-mail for delivery: see outbox.py."""
 
     def post(self, letter: Letter) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
 class Writer:
-    """`base_url`: the hub's fixed address. A request's own can't be trusted with secrets."""
+    """Writes e-mails with links to `base_url`: a request's own address can't be trusted with
+    secrets.
+    """
 
     base_url: str
 
@@ -84,7 +86,7 @@ class Writer:
 
 
 class Post:
-    """Letters on their way; without an outbox none are sent."""
+    """Sends e-mails within hourly limits; without an outbox it sends none."""
 
     def __init__(self, writer: Writer, outbox: Outbox | None = None) -> None:
         self.writer = writer
@@ -98,18 +100,17 @@ class Post:
         return self._outbox is not None
 
     def send(self, letter: Letter) -> None:
-        """At once, and whatever becomes of it: no answer tells what an address got. Nobody is
-        flooded by forms that anybody can send."""
+        """Queue an e-mail, or drop it silently if its recipient has had too many this hour."""
         if self._outbox is not None and not self._room.take(letter.to.lower()):
             self._outbox.post(letter)
 
     def count_request(self, address: str) -> None:
-        """Raises TooManyAttempts."""
+        """Count a request for a new password from this address. Raises TooManyAttempts."""
         if wait_s := self._requests.take(place_of(address)):
             raise TooManyAttempts(wait_s=wait_s, what="too many requests for new passwords")
 
     def count_caused(self, name: str, number: int = 1) -> None:
-        """Letters that an account is about to cause. Raises TooManyAttempts."""
+        """Count e-mails that an account is about to cause. Raises TooManyAttempts."""
         waits = [self._caused.take(name) for _ in range(number if self.is_on else 0)]
         if wait_s := max(waits, default=0.0):
             raise TooManyAttempts(wait_s=wait_s, what="too many letters on your behalf")

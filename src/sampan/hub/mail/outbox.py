@@ -36,19 +36,19 @@ class MailFailed(Unavailable):
 
 
 class Outbox:
-    """Belongs to the event loop; `run` is a task of the hub's."""
+    """Delivers e-mails in the background while `run` runs. Belongs to the event loop."""
 
     def __init__(self, settings: Mail, pauses_s: tuple[float, ...] = PAUSES_S) -> None:
         """Raises InvalidArgument for a CA that can't be read."""
         self._settings = settings
         self._pauses_s = pauses_s
-        self._tls = _context(settings)
+        self._tls = _make_tls_context(settings)
         self._waiting: asyncio.Queue[Letter] = asyncio.Queue(WAITING_MOST)
         self._places = asyncio.Semaphore(WAITING_MOST)  # letters that are being tried
         self._workers = Workers(AT_ONCE)  # a slow mail server is nobody else's matter
 
     def post(self, letter: Letter) -> None:
-        """At once. A full queue loses the letter, and the log says so."""
+        """Queue an e-mail; if the queue is full, drop it and log that."""
         try:
             self._waiting.put_nowait(letter)
         except asyncio.QueueFull:
@@ -72,7 +72,7 @@ class Outbox:
                 return
 
 
-def _context(settings: Mail) -> ssl.SSLContext:
+def _make_tls_context(settings: Mail) -> ssl.SSLContext:
     try:
         return client_context(settings.ca)
     except OSError as error:
@@ -80,12 +80,12 @@ def _context(settings: Mail) -> ssl.SSLContext:
 
 
 def send_now(settings: Mail, letter: Letter) -> None:
-    """For commands. Blocks. Raises MailFailed, InvalidArgument."""
-    send(settings, _context(settings), letter)
+    """Deliver an e-mail without the queue. Blocks. Raises MailFailed, InvalidArgument."""
+    send(settings, _make_tls_context(settings), letter)
 
 
 def send(settings: Mail, tls: ssl.SSLContext, letter: Letter) -> None:
-    """Blocks. Raises MailFailed."""
+    """Deliver an e-mail to the mail server. Blocks. Raises MailFailed."""
     scheme, host, port = host_and_port(settings.server)
     try:
         if scheme == "smtps":
@@ -106,7 +106,7 @@ def send(settings: Mail, tls: ssl.SSLContext, letter: Letter) -> None:
 
 
 def make_message(settings: Mail, letter: Letter) -> EmailMessage:
-    """Raises ValueError for an address that no header can hold."""
+    """Build the MIME message. Raises ValueError for an address that no header can hold."""
     name, sender = parseaddr(settings.sender)
     message = EmailMessage()
     message["From"] = Address(name, addr_spec=sender)

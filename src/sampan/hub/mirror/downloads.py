@@ -31,7 +31,7 @@ PIECE_BYTES = 1 << 20
 
 
 class Download:
-    """`path` is there until the download has ended, well or not."""
+    """The progress of one blob's download; the file at `path` exists until it has ended."""
 
     def __init__(self) -> None:
         self.size: int | None = None  # until upstream has told it
@@ -42,11 +42,13 @@ class Download:
         self._changed = asyncio.Condition()
 
     async def change(self, set_facts: Callable[[], None]) -> None:
+        """Call `set_facts` and wake all who wait for this download."""
         async with self._changed:
             set_facts()
             self._changed.notify_all()
 
     def show(self, end: int) -> None:
+        """Let clients read the file up to `end`."""
         self._shown = end
 
     def end(self, failure: SampanError | None) -> None:
@@ -54,20 +56,20 @@ class Download:
         self.is_done = True
 
     async def wait(self, ready: Callable[[], bool]) -> None:
-        """Until then, or until it has ended. Raises what it failed with."""
+        """Wait until `ready()` or the download's end. Raises the download's failure."""
         async with self._changed:
             await self._changed.wait_for(lambda: self.is_done or ready())
         if self._failure is not None:
             raise self._failure
 
     async def wait_beyond(self, position: int) -> int:
-        """The end of what may be read, which is more than `position`."""
+        """Wait until more than `position` may be read, and return the readable end."""
         await self.wait(lambda: self._shown > position)
         return self._shown
 
 
 class Downloads:
-    """Those under way, by registry, repository and digest."""
+    """The downloads under way, by registry, repository and digest."""
 
     def __init__(self, remote: Remote, shelf: Shelf, workers: Workers) -> None:
         self._remote = remote
@@ -76,7 +78,7 @@ class Downloads:
         self._running: dict[tuple[str, str, str], Download] = {}
 
     def join(self, tasks: TaskGroup, upstream: Upstream, name: str, digest: str) -> Download:
-        """The one under way, or a new one."""
+        """Return the blob's download, starting it in `tasks` if none is under way."""
         key = (upstream.name, name, digest)
         found = self._running.get(key)
         if found is None:

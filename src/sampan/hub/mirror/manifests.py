@@ -1,9 +1,9 @@
-"""What a tag of another registry leads to: asked anew after a time, kept for when it is silent.
+"""Mirrored manifests: tags are checked again after a time, and served from the cache in an outage.
 
-kept, asked lately, or by digest    as it is kept
-kept, older                         HEAD; GET only where the digest is another one now
-429, 5xx, no answer                 as it is kept, and the registry is left alone for a minute
-not kept                            GET; a failure is told
+cached and fresh, or by digest    served from the cache
+cached and older                  HEAD; GET only if the digest has changed
+429, 5xx, no answer               served from the cache; the registry isn't asked for a minute
+not cached                        GET; a failure goes to the client
 """
 
 import asyncio
@@ -51,14 +51,14 @@ class UpstreamFailed(RegistryFailure):
 
 
 def is_refusal(error: SampanError) -> bool:
-    """Upstream has answered, and doesn't give it: missing and hidden look alike."""
+    """Return whether upstream answered that the content is missing or forbidden."""
     if isinstance(error, NoBasicCredentials):
         return True
     return isinstance(error, ErrorAnswer) and (is_missing(error) or error.status in {401, 403})
 
 
 def explain(upstream: Upstream, error: SampanError | TimeoutError) -> SampanError:
-    """What the client hears; the log has upstream's own words."""
+    """Log upstream's failure, and return the error that the client gets instead."""
     log.warning(fields("mirror: upstream failed", upstream=upstream.name, reason=error))
     if isinstance(error, ErrorAnswer) and error.status == 429:
         return UpstreamBusy(upstream.name, error.retry_after_s)
@@ -68,7 +68,7 @@ def explain(upstream: Upstream, error: SampanError | TimeoutError) -> SampanErro
 
 
 class Manifests:
-    """`age_s` is how long a tag counts. `clock`: seconds since the epoch."""
+    """The cache of manifests. A tag is fresh for `age_s`; `clock` is Unix time."""
 
     def __init__(
         self,
@@ -88,7 +88,9 @@ class Manifests:
         self._resting: dict[str, float] = {}  # registry -> until when it is left alone
 
     async def get(self, upstream: Upstream, name: str, reference: str) -> Kept:
-        """Raises ManifestUnknown, UpstreamBusy, UpstreamFailed."""
+        """Return a manifest, from the cache or upstream. Raises ManifestUnknown, UpstreamBusy,
+        UpstreamFailed.
+        """
         key = f"{upstream.name}/{name}@{reference}"
         async with self._asking.hold(key):  # who asks for the same waits for one answer
             kept = await self._workers.run(self._shelf.find, key)

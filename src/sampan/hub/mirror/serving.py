@@ -60,7 +60,7 @@ OFFICIAL = "library/"
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """`is_guess`: the request may be meant for the hub itself."""
+    """A request for mirrored content; with `is_guess` it may be meant for the hub itself."""
 
     upstream: Upstream
     name: str
@@ -69,7 +69,7 @@ class Asked:
 
 
 class Mirror:
-    """Enter it, then `middleware` works."""
+    """The pull-through cache. Its `middleware` works while the context is entered."""
 
     def __init__(
         self,
@@ -124,7 +124,7 @@ class Mirror:
         return mirror
 
     def find(self, request: web.Request) -> Asked | None:
-        """None: the hub's own business."""
+        """Return what a request asks of a mirrored registry; None if it is for the hub itself."""
         path, named = request.path, request.query.get("ns", "")
         if path.startswith(f"/{PREFIX}/"):
             named, _, rest = path.removeprefix(f"/{PREFIX}/").partition("/")
@@ -172,7 +172,7 @@ class Mirror:
     async def _send_list(
         self, request: web.Request, asked: Asked, path: str, media_type: str
     ) -> web.Response:
-        """As upstream has it now: lists aren't kept."""
+        """Pass on upstream's list of tags or referrers; lists aren't cached."""
         query = {name: value for name, value in request.query.items() if name != "ns"}
         if query:
             path += f"?{urlencode(query)}"
@@ -230,7 +230,7 @@ class Mirror:
 
 
 def _open(download: Download) -> BinaryIO | None:
-    """None once the download has ended."""
+    """Open the download's file; None once the download has ended."""
     try:
         return download.path.open("rb") if download.path else None
     except FileNotFoundError:
@@ -240,7 +240,7 @@ def _open(download: Download) -> BinaryIO | None:
 async def _send_meanwhile(
     request: web.Request, digest: str, download: Download, file: BinaryIO, workers: Workers
 ) -> web.StreamResponse:
-    """As far as it has come, to its end. A download that fails breaks the connection off."""
+    """Send a blob while it is downloaded; a failed download breaks the connection off."""
     assert download.size is not None
     response = web.StreamResponse(headers=API_VERSION)
     response.headers["Content-Type"] = "application/octet-stream"

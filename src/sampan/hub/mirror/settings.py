@@ -1,4 +1,4 @@
-"""Which registries are mirrored.
+"""The settings of mirrored registries.
 
 --mirror docker.io                      at its own address
 --mirror team=https://reg.example:5000  under a name of the administrator's
@@ -19,7 +19,7 @@ _NAME = re.compile(r"[a-z0-9]+(?:[.-][a-z0-9]+)*")
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """`name` stands in images' names, `url` is where its API begins, without a slash."""
+    """A mirrored registry: `name` appears in images' names, `url` has no slash at its end."""
 
     name: str
     url: str
@@ -31,7 +31,7 @@ class Upstream:
 
 
 def parse_upstream(text: str) -> Upstream:
-    """`NAME` or `NAME=URL`. Raises InvalidArgument."""
+    """Parse `NAME` or `NAME=URL`. Raises InvalidArgument."""
     name, equals, url = text.partition("=")
     if not _NAME.fullmatch(name):
         raise InvalidArgument(f"--mirror: {name!r} is no name: write docker.io, or NAME=URL")
@@ -55,7 +55,7 @@ def parse_upstreams(texts: Iterable[str]) -> tuple[Upstream, ...]:
 
 
 def add_credentials(upstreams: Iterable[Upstream], file: Path) -> tuple[Upstream, ...]:
-    """From a file as `docker login` writes it. Raises InvalidArgument."""
+    """Return the registries with their credentials from a config.json. Raises InvalidArgument."""
     try:
         known = from_config_file(file.read_bytes())
     except (OSError, ValueError) as error:
@@ -72,5 +72,5 @@ def add_credentials(upstreams: Iterable[Upstream], file: Path) -> tuple[Upstream
 
 
 def expand(upstream: Upstream, name: str) -> str:
-    """docker.io's images without a slash are the official ones."""
+    """Put `library/` before a name of docker.io that has no slash."""
     return f"library/{name}" if upstream.name == HUB_DOMAIN and "/" not in name else name

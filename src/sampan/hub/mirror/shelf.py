@@ -1,11 +1,11 @@
-"""What was pulled through, on disk, apart from the hub's own images:
+"""The pull-through cache on disk, apart from the hub's own images.
 
     ROOT/mirror/blobs/sha256/ab/abcdef...   layers, configs, manifests; changed when last used
     ROOT/mirror/names/ab/abcdef...          hash of registry/name:tag -> digest, type, when asked
     ROOT/mirror/staging/                    downloads under way
 
-Over the quota, or when the disk gets short, what wasn't used for the longest time goes. Everything
-here can be fetched again, so what can't be read counts as missing. All methods block.
+Over the quota, or when the disk gets short, the least recently used blobs are removed. Everything
+can be fetched again, so unreadable files count as missing. All methods block.
 """
 
 import hashlib
@@ -32,7 +32,7 @@ LEFT_SHARE = 0.9  # of the quota after tidying, so that not every download has t
 
 
 class Named(msgspec.Struct, frozen=True):
-    """What a tag or digest led to when the registry was asked."""
+    """The manifest that a tag or digest led to, and when upstream was asked."""
 
     digest: str
     media_type: str
@@ -40,7 +40,7 @@ class Named(msgspec.Struct, frozen=True):
 
 
 class Shelf:
-    """One per hub. `quota` in bytes, 0: as much as the disk holds."""
+    """The cache's files. `quota` is in bytes; 0: as much as the disk holds."""
 
     def __init__(self, root: Path, quota: int) -> None:
         self.root = root
@@ -55,10 +55,10 @@ class Shelf:
         self._size = sum(blob.size for blob in self.blobs.list())
 
     def find(self, name: str) -> tuple[Named, bytes] | None:
-        """A manifest as it was kept."""
+        """Return a cached manifest and mark it as used; None if it is missing or damaged."""
         try:
-            named = msgspec.json.decode(self._place(name).read_bytes(), type=Named)
-            payload = self._path(named.digest).read_bytes()
+            named = msgspec.json.decode(self._locate_name(name).read_bytes(), type=Named)
+            payload = self._locate_blob(named.digest).read_bytes()
         except (OSError, msgspec.MsgspecError):
             return None
         if digest_of(payload, algorithm_of(named.digest)) != named.digest:
@@ -67,19 +67,19 @@ class Shelf:
         return named, payload
 
     def keep(self, name: str, named: Named, payload: bytes | None = None) -> None:
-        """Without a payload: asked again, and still the same."""
+        """Record what a name leads to, and store the manifest if `payload` is given."""
         if payload is not None:
             self.make_room(len(payload))
             descriptor, path = tempfile.mkstemp(dir=self.staging)
             with os.fdopen(descriptor, "wb") as out:
                 out.write(payload)
             self.put(named.digest, Path(path))
-        place = self._place(name)
+        place = self._locate_name(name)
         place.parent.mkdir(exist_ok=True, mode=0o700)
         write_atomic(place, msgspec.json.encode(named), durable=False)
 
     def put(self, digest: str, staged: Path) -> None:
-        """The caller has checked the digest."""
+        """Move a staged file, whose digest the caller has checked, into the cache."""
         size = staged.stat().st_size
         with self._changing:
             before = self.blobs.find_size(digest) or 0
@@ -87,7 +87,7 @@ class Shelf:
             self._size += size - before
 
     def find_size(self, digest: str) -> int | None:
-        """Of a blob that is about to be read: that counts as its use."""
+        """Return a cached blob's size and mark it as used; None if it is missing."""
         size = self.blobs.find_size(digest)
         if size is not None:
             self.touch(digest)
@@ -95,27 +95,27 @@ class Shelf:
 
     def touch(self, digest: str) -> None:
         with suppress(FileNotFoundError):  # it has just gone for another's sake
-            os.utime(self._path(digest))
+            os.utime(self._locate_blob(digest))
 
     def make_room(self, more: int) -> None:
-        """Raises DiskFull when `more` bytes don't fit in, with nothing left to remove."""
+        """Remove old blobs until `more` bytes fit. Raises DiskFull if they don't."""
         self.tidy(more)
         if not has_room(self.root, more):
             raise DiskFull
 
     def tidy(self, more: int = 0) -> None:
         with self._changing:
-            if not self._fits(more, 1.0):
+            if not self._has_room_for(more, 1.0):
                 self._remove_oldest(more)
 
-    def _fits(self, more: int, share: float) -> bool:
+    def _has_room_for(self, more: int, share: float) -> bool:
         within = not self._quota or self._size + more <= self._quota * share
         return within and has_room(self.root, more + SPARE_BYTES)
 
     def _remove_oldest(self, more: int) -> None:
         before = self._size
         for blob in sorted(self.blobs.list(), key=lambda blob: blob.modified_ns):
-            if self._fits(more, LEFT_SHARE):
+            if self._has_room_for(more, LEFT_SHARE):
                 break
             self.blobs.remove(blob.digest)
             self._size -= blob.size
@@ -130,11 +130,11 @@ class Shelf:
         if self._size < before:
             log.info(fields("mirrored images removed", size_bytes=before - self._size))
 
-    def _place(self, name: str) -> Path:
+    def _locate_name(self, name: str) -> Path:
         hashed = hashlib.sha256(name.encode()).hexdigest()
         return self._names / hashed[:2] / hashed
 
-    def _path(self, digest: str) -> Path:
+    def _locate_blob(self, digest: str) -> Path:
         path = self.blobs.local_path(digest)
         assert path is not None
         return path

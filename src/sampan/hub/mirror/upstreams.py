@@ -26,7 +26,7 @@ _ACCEPT = {"Accept": ", ".join(mediatypes.ACCEPTED)}
 
 
 class Remote:
-    """One per hub. What it raises is as the registry client's: ErrorAnswer, Unreachable, ..."""
+    """A client of the mirrored registries. Raises the registry client's errors."""
 
     def __init__(self, upstreams: Iterable[Upstream], proxies: Proxies) -> None:
         self._pools = {  # a stalled registry takes only its own connections
@@ -58,7 +58,7 @@ class Remote:
         )
 
     async def ask_digest(self, upstream: Upstream, name: str, tag: str) -> str:
-        """By HEAD, which registries don't count as a pull. "" where the answer doesn't say."""
+        """Return a tag's digest, or "" if unknown. Uses HEAD, which doesn't count as a pull."""
         repository = await self.open(upstream, name)
         path = f"manifests/{tag}"
         async with repository.request("HEAD", path, headers=_ACCEPT, retry=False) as response:
@@ -67,7 +67,7 @@ class Remote:
     async def read_manifest(
         self, upstream: Upstream, name: str, reference: str
     ) -> tuple[bytes, str, str]:
-        """Its bytes, media type, and the digest that the registry tells, or ""."""
+        """Return a manifest's bytes, its media type, and the digest that upstream names, or ""."""
         repository = await self.open(upstream, name)
         async with repository.request("GET", f"manifests/{reference}", headers=_ACCEPT) as response:
             payload = await read_capped(response, MAX_MANIFEST_BYTES)
@@ -77,7 +77,7 @@ class Remote:
             return payload, media_type, response.headers.get("Docker-Content-Digest", "")
 
     async def read_list(self, upstream: Upstream, name: str, path: str) -> tuple[bytes, str]:
-        """Tags or referrers, and the query that leads to the next ones, or ""."""
+        """Return a page of tags or referrers, and the query for the next page, or ""."""
         repository = await self.open(upstream, name)
         async with repository.request("GET", path) as response:
             payload = await read_capped(response, MAX_LIST_BYTES)

@@ -1,9 +1,9 @@
-"""What belongs to images: signatures, SBOMs, provenance, whatever else names one as its subject.
+"""Find the signatures, SBOMs, provenance and other artifacts that are attached to images.
 
 There are three ways to attach something: a manifest with a subject; cosign's tags, made of the
-image's digest (`sha256-....sig`); BuildKit's manifests for an unknown platform in an index.
-Few queries for a whole page of tags, and bounded: `MOST` of each way, and what is larger than
-`PAYLOAD_BYTES` is told by its artifactType only.
+image's digest (`sha256-....sig`); BuildKit's manifests for an unknown platform in an index. A page
+of tags takes few queries and finds at most `MOST` of each way. Manifests larger than
+`PAYLOAD_BYTES` are classified by their artifactType alone.
 """
 
 from collections.abc import Iterable, Sequence
@@ -29,7 +29,7 @@ _PREDICATE_KEYS = (
 
 @dataclass(frozen=True, slots=True)
 class Attached:
-    """One statement; a manifest may hold several."""
+    """One attached statement; a manifest may hold several."""
 
     kind: kinds.Kind
     artifact_type: str
@@ -42,6 +42,9 @@ class Attached:
     in_index: bool = False
 
     def fetch(self, where: str) -> str:
+        """Return the command that fetches or verifies this statement from the repository
+        `where`.
+        """
         return kinds.command(
             self.kind,
             where,
@@ -65,12 +68,12 @@ class _Document(msgspec.Struct, frozen=True):
 def of_tags(
     connection: Connection, repository_id: int, found: Sequence[Tag]
 ) -> dict[str, list[Attached]]:
-    """By the tag's name. To a tag's platforms something is attached, too: see `of_image`."""
+    """Return the attachments of each tag, by its name, without those of single platforms."""
     return _find(connection, repository_id, found, {each.digest: each.digest for each in found})
 
 
 def of_image(connection: Connection, repository_id: int, tag: Tag) -> list[Attached]:
-    """All that belongs to the tag or to one of its platforms."""
+    """Return the attachments of a tag and of all its platforms."""
     digests = {tag.digest, *(each.digest for each in tag.platforms)}
     return _find(connection, repository_id, [tag], dict.fromkeys(digests, tag.digest))[tag.name]
 
@@ -78,29 +81,31 @@ def of_image(connection: Connection, repository_id: int, tag: Tag) -> list[Attac
 def _find(
     connection: Connection, repository_id: int, found: Sequence[Tag], images: dict[str, str]
 ) -> dict[str, list[Attached]]:
-    """`images`: digests that something may be attached to, with that of the tag."""
+    """Return attachments by tag name; `images` maps each subject's digest to its tag's digest."""
     mine = manifests.c.repository_id == repository_id
     by_digest: dict[str, list[tuple[Row[Any], str, str]]] = {}
     if images:
-        for row in _rows(connection, mine & manifests.c.subject_digest.in_(images)):
+        for row in _list_manifests(connection, mine & manifests.c.subject_digest.in_(images)):
             entry = (row, row.subject_digest, "")
             by_digest.setdefault(images[row.subject_digest], []).append(entry)
-        for row in _tagged(connection, repository_id, images):
+        for row in _list_tagged(connection, repository_id, images):
             subject = belongs_to(row.tag)
             by_digest.setdefault(images[subject], []).append((row, subject, row.tag))
     held = list(dict.fromkeys(digest for tag in found for digest in tag.attestations))[:MOST]
-    inside = _rows(connection, mine & manifests.c.digest.in_(held)) if held else ()
+    inside = _list_manifests(connection, mine & manifests.c.digest.in_(held)) if held else ()
     in_index = {row.digest: row for row in inside}
     answer: dict[str, list[Attached]] = {}
     for tag in found:
         answer[tag.name] = [
             each
             for row, subject, name in by_digest.get(tag.digest, ())
-            for each in _open(row, tag, subject, name)
+            for each in _list_statements(row, tag, subject, name)
         ]
         for digest in tag.attestations:
             if digest in in_index:
-                answer[tag.name] += _open(in_index[digest], tag, tag.digest, "", in_index=True)
+                answer[tag.name] += _list_statements(
+                    in_index[digest], tag, tag.digest, "", in_index=True
+                )
     return answer
 
 
@@ -111,14 +116,15 @@ _COLUMNS: tuple[ColumnElement[Any], ...] = (
 )
 
 
-def _rows(connection: Connection, wanted: ColumnElement[bool]) -> Sequence[Row[Any]]:
+def _list_manifests(connection: Connection, wanted: ColumnElement[bool]) -> Sequence[Row[Any]]:
     query = select(*_COLUMNS).where(wanted).order_by(manifests.c.pushed_ns.desc())
     return connection.execute(query.limit(MOST)).all()
 
 
-def _tagged(
+def _list_tagged(
     connection: Connection, repository_id: int, images: Iterable[str]
 ) -> Sequence[Row[Any]]:
+    """Return the manifests that cosign's tags attach to these images."""
     names = [each.replace(":", "-") + suffix for each in images for suffix in _SUFFIXES]
     same = (manifests.c.repository_id == tags.c.repository_id) & (
         manifests.c.digest == tags.c.digest
@@ -132,7 +138,7 @@ def _tagged(
     return connection.execute(query.limit(MOST)).all()
 
 
-def _open(
+def _list_statements(
     row: Row[Any], tag: Tag, subject: str, name: str, *, in_index: bool = False
 ) -> list[Attached]:
     return [
@@ -152,22 +158,22 @@ def _open(
 
 
 def read_kinds(artifact_type: str, payload: bytes | None, tag: str = "") -> list[kinds.Kind]:
-    """What a manifest holds, each kind once."""
+    """Return the kinds of statements in a manifest, each once."""
     try:
         document = msgspec.json.decode(payload or b"{}", type=_Document)
     except msgspec.MsgspecError:
         document = _Document()
-    own = _predicate(document.annotations)
+    own = _find_predicate(document.annotations)
     found = [
         kinds.refine(
             kinds.recognise(artifact_type, (layer.media_type,), tag=tag),
-            _predicate(layer.annotations) or own,
+            _find_predicate(layer.annotations) or own,
         )
         for layer in document.layers or [_Part()]
     ]
     return list(dict.fromkeys(found))
 
 
-def _predicate(annotations: dict[str, str] | None) -> str:
+def _find_predicate(annotations: dict[str, str] | None) -> str:
     said = annotations or {}
     return next((said[key] for key in _PREDICATE_KEYS if key in said), "")

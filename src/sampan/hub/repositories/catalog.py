@@ -32,7 +32,7 @@ ORDERINGS: dict[str, tuple[ColumnElement[Any], ...]] = {
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """One page, and how many there are in all."""
+    """One page of repositories, and the number of all."""
 
     repositories: Sequence[Repository]
     count: int
@@ -51,7 +51,7 @@ def in_namespace(
     wanted = namespaces.c.name == namespace
     if name:
         wanted &= _NAME.contains(name, autoescape=True)
-    return _page(connection, caller, wanted, ordering, (limit, offset))
+    return _list_visible(connection, caller, wanted, ordering, (limit, offset))
 
 
 def search(
@@ -63,7 +63,7 @@ def search(
     limit: int = PAGE,
     offset: int = 0,
 ) -> Found:
-    """Every word must be in the name, the namespace or the short description."""
+    """Find the repositories that have every word in their name, namespace or short description."""
     wanted: ColumnElement[bool] = repositories.c.id.is_not(None)
     for word in words.lower().split()[:8]:
         full = namespaces.c.name + "/" + _NAME
@@ -71,7 +71,7 @@ def search(
             full.contains(word, autoescape=True),
             func.lower(repositories.c.description).contains(word, autoescape=True),
         )
-    return _page(connection, caller, wanted, ordering, (limit, offset))
+    return _list_visible(connection, caller, wanted, ordering, (limit, offset))
 
 
 def of_account(
@@ -83,24 +83,24 @@ def of_account(
     limit: int = PAGE,
     offset: int = 0,
 ) -> Found:
-    """The caller's own repositories and those that they have a role in."""
+    """List the caller's own repositories and those that they have a role in."""
     if caller.account is None:
         return Found((), 0)
     wanted = or_(repositories.c.namespace_id == caller.id, involved(caller.account))
     if words:
         full = namespaces.c.name + "/" + _NAME
         wanted &= full.contains(words.lower(), autoescape=True)
-    return _page(connection, caller, wanted, ordering, (limit, offset))
+    return _list_visible(connection, caller, wanted, ordering, (limit, offset))
 
 
 def starred(connection: Connection, caller: Caller, *, limit: int = PAGE) -> Found:
     if caller.id is None:
         return Found((), 0)
     mine = select(stars.c.repository_id).where(stars.c.account_id == caller.id)
-    return _page(connection, caller, repositories.c.id.in_(mine), "updated", (limit, 0))
+    return _list_visible(connection, caller, repositories.c.id.in_(mine), "updated", (limit, 0))
 
 
-def _page(
+def _list_visible(
     connection: Connection,
     caller: Caller,
     wanted: ColumnElement[bool],
@@ -114,14 +114,14 @@ def _page(
 
 
 def automated(connection: Connection, found: Iterable[Repository]) -> frozenset[int]:
-    """The ids of those that are built from a source."""
+    """Return the ids of the repositories that are built from a source."""
     ids = [each.id for each in found]
     linked = select(build_sources.c.repository_id).where(build_sources.c.repository_id.in_(ids))
     return frozenset(connection.execute(linked).scalars())
 
 
 def stored_bytes(connection: Connection, found: Iterable[Repository]) -> dict[int, int]:
-    """What the blobs of each take, by its id."""
+    """Return the size of each repository's blobs, by its id."""
     ids = [each.id for each in found]
     rows = connection.execute(
         select(repository_blobs.c.repository_id, func.sum(blobs.c.size).label("size"))

@@ -53,7 +53,9 @@ def create(
     full_description: str = "",
     plan: Plan,
 ) -> Repository:
-    """Raises BadName, RepositoryExists, NotAllowed, NamespaceNotFound, SignInFirst, PrivateFull."""
+    """Create a repository, if the caller may. Raises BadName, RepositoryExists, NotAllowed,
+    NamespaceNotFound, SignInFirst, PrivateFull.
+    """
     if caller.account is None:
         raise SignInFirst
     path = f"{namespace}/{name}"
@@ -72,10 +74,10 @@ def create(
         )
     )
     note(connection, "repo.create", path)
-    return _again(connection, namespace, name)
+    return _read_again(connection, namespace, name)
 
 
-def _again(connection: Connection, namespace: str, name: str) -> Repository:
+def _read_again(connection: Connection, namespace: str, name: str) -> Repository:
     found = find_repository(connection, namespace, name)
     if found is None:
         raise RepositoryNotFound(f"{namespace}/{name}")
@@ -93,7 +95,9 @@ def edit(
     is_private: bool | None = None,
     plan: Plan,
 ) -> Repository:
-    """What is None stays. Raises RepositoryNotFound, NotAllowed, BadName, PrivateFull."""
+    """Change the settings that aren't None. Raises RepositoryNotFound, NotAllowed, BadName,
+    PrivateFull.
+    """
     seen = demand(connection, caller, namespace, name, Right.EDIT)
     values: dict[str, object] = {"updated_ns": users.now_ns()}
     if description is not None:
@@ -112,13 +116,14 @@ def edit(
     if is_private not in {None, seen.repository.is_private}:
         visibility = "private" if is_private else "public"
         note(connection, "repo.change_privacy", seen.repository.path, visibility=visibility)
-    return _again(connection, namespace, name)
+    return _read_again(connection, namespace, name)
 
 
 def remove(connection: Connection, caller: Caller, namespace: str, name: str) -> list[str]:
-    """The ids of its unfinished uploads, whose bytes are to go (Services.drop_uploads).
+    """Delete a repository and return the ids of its unfinished uploads, whose files the caller
+    removes.
 
-    Its blobs are gc's to collect. Raises RepositoryNotFound, NotAllowed.
+    Its blobs are left to the garbage collection. Raises RepositoryNotFound, NotAllowed.
     """
     seen = demand(connection, caller, namespace, name, Right.DELETE)
     under_way = select(uploads.c.id).where(uploads.c.repository_id == seen.repository.id)
@@ -148,7 +153,9 @@ def remove_tag(
 
 
 def remove_untagged(connection: Connection, caller: Caller, namespace: str, name: str) -> None:
-    """They count no more, and go after a lease. Raises RepositoryNotFound, NotAllowed."""
+    """Release the images without a tag: they no longer count, and are collected after a lease.
+    Raises RepositoryNotFound, NotAllowed.
+    """
     found = demand(connection, caller, namespace, name, Right.DELETE_TAGS).repository
     releases.let_go(connection, found.id, releases.list_untagged(connection, found.id))
 
@@ -156,7 +163,7 @@ def remove_untagged(connection: Connection, caller: Caller, namespace: str, name
 def set_star(
     connection: Connection, caller: Caller, namespace: str, name: str, *, on: bool
 ) -> None:
-    """Idempotent. Raises RepositoryNotFound, SignInFirst, ReadOnlyToken."""
+    """Add or remove the caller's star. Raises RepositoryNotFound, SignInFirst, ReadOnlyToken."""
     if caller.id is None:
         raise SignInFirst
     repository_id = see(connection, caller, namespace, name).repository.id

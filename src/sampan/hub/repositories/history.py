@@ -24,7 +24,7 @@ class Step:
 
 
 def history(config: bytes, layers: Sequence[Layer]) -> list[Step]:
-    """The image's history beside its layers; layers alone where the config doesn't fit them."""
+    """Pair the config's history with the layers; return the layers alone if the two don't fit."""
     try:
         entries = msgspec.json.decode(config).get("history") or []
         made = [
@@ -40,7 +40,7 @@ def history(config: bytes, layers: Sequence[Layer]) -> list[Step]:
 
 
 def readable(created_by: str) -> str:
-    """An instruction as it was in the Dockerfile, nearly."""
+    """Turn a history's `created_by` back into the Dockerfile's instruction, nearly."""
     text = created_by.strip()
     for prefix, instead in (
         ("/bin/sh -c #(nop) ", ""),

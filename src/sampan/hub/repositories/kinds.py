@@ -1,8 +1,7 @@
-"""What a manifest is: an image, a Helm chart, a signature ...; and the command that fetches it.
+"""Classify manifests (image, Helm chart, signature, ...), with the command that fetches each. Pure.
 
-Pure. A document says it by its artifactType, else by its config's media type, else by those of its
-layers: cosign's signatures have the config of an image. Statements about an image are told apart by
-their predicates.
+The kind follows from the artifactType, else from the config's media type, else from the layers':
+cosign's signatures have the config of an image. Attestations are told apart by their predicates.
 """
 
 from collections.abc import Iterable
@@ -13,8 +12,10 @@ from sampan.lib.dataclass import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """`name` is for programs. The command's {where} is the repository with its host, {reference} a
-    tag or digest, {subject} the digest of the image that it belongs to."""
+    """A kind of artifact; `name` is for programs. In the command, {where} is the repository with
+    its host, {reference} a tag or digest, and {subject} the digest of the image that it is attached
+    to.
+    """
 
     name: str
     title: str
@@ -84,11 +85,12 @@ _SUFFIXES = {".sig": SIGNATURE, ".att": ATTESTATION, ".sbom": SBOM}
 
 
 def is_told_by_layers(artifact_type: str) -> bool:
+    """Return whether this artifact type is so general that the layers decide the kind."""
     return artifact_type in _SAY_NOTHING
 
 
 def recognise(artifact_type: str, layers: Iterable[str] = (), *, tag: str = "") -> Kind:
-    """`layers`: their media types."""
+    """Classify a manifest by its artifact type, its layers' media types, or its tag."""
     for media_type in (artifact_type, *layers):
         for start, kind in _TYPES:
             if media_type.startswith(start):
@@ -99,7 +101,7 @@ def recognise(artifact_type: str, layers: Iterable[str] = (), *, tag: str = "") 
 
 
 def refine(kind: Kind, predicate: str) -> Kind:
-    """What a statement states."""
+    """Narrow an attestation down to SBOM, provenance or signature by its predicate."""
     if kind is ATTESTATION:
         for start, stated in _PREDICATES:
             if predicate.startswith(start):
@@ -116,7 +118,9 @@ def command(
     subject: str = "",
     in_index: bool = False,
 ) -> str:
-    """By tag where there is one. `in_index`: tag and digest are the index's."""
+    """Return the command that fetches an artifact, by tag if there is one. With `in_index`, tag and
+    digest are those of the index that holds it.
+    """
     wanted = _IN_INDEX.get(kind, _INSPECT) if in_index else kind.command
     if ("{version}" in wanted and not tag) or ("{subject}" in wanted and not subject):
         wanted = ARTIFACT.command

@@ -97,10 +97,10 @@ def _move(
 
 
 def free_name(connection: Connection, caller: Caller, namespace: str, name: str) -> None:
-    """Make sure that the caller may make a repository of this name, and that none has it.
+    """Check that the caller may create a repository of this name, and that none has it.
 
-    A name that led to a repository which was called so before does so no more. Raises BadName,
-    NotAllowed, NamespaceNotFound, RepositoryExists.
+    If it is a repository's former name, it stops leading there. Raises BadName, NotAllowed,
+    NamespaceNotFound, RepositoryExists.
     """
     check_repository(name)
     path = f"{namespace}/{name}"

@@ -80,18 +80,18 @@ class Tag:
 
     @property
     def size(self) -> int:
-        """Of the first platform, as Docker's hub says it."""
+        """The size of the first platform, as Docker Hub reports it."""
         return self.platforms[0].size if self.platforms else 0
 
     def fetch(self, where: str, *, short: bool = False) -> str:
-        """The command; `short` where it may leave out `latest`."""
+        """Return the command that pulls the tag from `where`; `short` leaves out `latest`."""
         name = "" if short and self.name == "latest" and self.kind is kinds.IMAGE else self.name
         return kinds.command(self.kind, where, tag=name, subject=self.subject)
 
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """One platform's manifest, opened."""
+    """One platform's image with its config and layers."""
 
     platform: Platform
     config_digest: str
@@ -115,7 +115,7 @@ class _Manifest(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class _Read:
-    """What a list needs of a payload."""
+    """The parts of a manifest that a list of tags shows."""
 
     artifact_type: str
     images: Sequence[_Descriptor]
@@ -136,7 +136,9 @@ def list_tags(
     offset: int = 0,
     attached: bool | None = None,
 ) -> tuple[list[Tag], int]:
-    """One page, and how many there are. `attached`: only signatures and their like, or none."""
+    """Return one page of tags and the number of all; `attached` selects only signatures and the
+    like (True) or none of them (False).
+    """
     wanted = tags.c.repository_id == repository_id
     if attached is not None:
         wanted &= _is_attached(repository_id) if attached else ~_is_attached(repository_id)
@@ -147,20 +149,23 @@ def list_tags(
         return [], count
     order = ORDERINGS.get(ordering, ORDERINGS["newest"])
     page = select(tags.c.name).where(wanted).order_by(order, tags.c.name)
-    return _by_name(connection, repository_id, page.limit(limit).offset(offset)), count
+    return _list_by_name(connection, repository_id, page.limit(limit).offset(offset)), count
 
 
-def _by_name(connection: Connection, repository_id: int, names: Select[tuple[str]]) -> list[Tag]:
-    """In that order. Names are chosen first: sorting thousands of tags with all that is known of
-    their images costs several times as much."""
+def _list_by_name(
+    connection: Connection, repository_id: int, names: Select[tuple[str]]
+) -> list[Tag]:
+    """Return the tags that `names` selects, in that order. Sorting names alone is several times as
+    fast as sorting whole rows.
+    """
     chosen = connection.execute(names).scalars().all()
     wanted = (tags.c.repository_id == repository_id) & tags.c.name.in_(chosen)
-    rows = {row.name: row for row in connection.execute(_query().where(wanted))}
-    return _tags(connection, repository_id, [rows[name] for name in chosen if name in rows])
+    rows = {row.name: row for row in connection.execute(_select_tags().where(wanted))}
+    return _make_tags(connection, repository_id, [rows[name] for name in chosen if name in rows])
 
 
 def _is_attached(repository_id: int) -> ColumnElement[bool]:
-    """Tags that are made of an image's digest, and those of manifests with a subject."""
+    """Return a condition on `tags`: the name is made of a digest, or the manifest has a subject."""
     referrers = select(manifests.c.digest).where(
         manifests.c.repository_id == repository_id, manifests.c.subject_digest.is_not(None)
     )
@@ -172,25 +177,27 @@ def _is_attached(repository_id: int) -> ColumnElement[bool]:
 
 
 def find_newest(connection: Connection, repository_id: int) -> Tag | None:
-    """The tag to pull: `latest`, or else the newest that isn't a signature or the like."""
+    """Return the tag to pull: `latest`, or else the newest that isn't a signature or the like."""
     mine = (tags.c.repository_id == repository_id) & ~tags.c.name.like("sha256-%")
     names = select(tags.c.name).where(mine, ~_is_attached(repository_id)).limit(1)
-    found = _by_name(connection, repository_id, names.where(tags.c.name == "latest"))
-    found = found or _by_name(connection, repository_id, names.order_by(tags.c.pushed_ns.desc()))
+    found = _list_by_name(connection, repository_id, names.where(tags.c.name == "latest"))
+    found = found or _list_by_name(
+        connection, repository_id, names.order_by(tags.c.pushed_ns.desc())
+    )
     return found[0] if found else None
 
 
 def get_tag(connection: Connection, repository_id: int, path: str, tag: str) -> Tag:
     """Raises TagNotFound."""
     row = connection.execute(
-        _query().where(tags.c.repository_id == repository_id, tags.c.name == tag)
+        _select_tags().where(tags.c.repository_id == repository_id, tags.c.name == tag)
     ).first()
     if row is None:
         raise TagNotFound(path, tag)
-    return _tags(connection, repository_id, [row])[0]
+    return _make_tags(connection, repository_id, [row])[0]
 
 
-def _query() -> Any:
+def _select_tags() -> Any:
     return select(
         tags.c.repository_id,
         tags.c.name,
@@ -208,13 +215,13 @@ def _query() -> Any:
     )
 
 
-def _tags(connection: Connection, repository_id: int, rows: Sequence[Row[Any]]) -> list[Tag]:
+def _make_tags(connection: Connection, repository_id: int, rows: Sequence[Row[Any]]) -> list[Tag]:
     read = _read(connection, repository_id, rows)
-    children = _children(connection, repository_id, (each.images for each in read.values()))
-    return [_tag(row, read.get(row.digest, _NOTHING), children) for row in rows]
+    children = _read_children(connection, repository_id, (each.images for each in read.values()))
+    return [_make_tag(row, read.get(row.digest, _NOTHING), children) for row in rows]
 
 
-def _tag(row: Row[Any], read: _Read, children: Mapping[str, Row[Any]]) -> Tag:
+def _make_tag(row: Row[Any], read: _Read, children: Mapping[str, Row[Any]]) -> Tag:
     artifact_type = row.artifact_type or read.artifact_type
     is_image = row.media_type in INDEXES and (read.images or not artifact_type)
     return Tag(
@@ -224,7 +231,7 @@ def _tag(row: Row[Any], read: _Read, children: Mapping[str, Row[Any]]) -> Tag:
         pusher=row.tag_pusher or "",
         pushed_ns=row.tag_pushed_ns,
         pulled_ns=row.pulled_ns,
-        platforms=_platforms(row, read.images, children),
+        platforms=_make_platforms(row, read.images, children),
         kind=kinds.IMAGE if is_image else kinds.recognise(artifact_type, read.layers, tag=row.name),
         artifact_type=artifact_type,
         subject=row.subject_digest or belongs_to(row.name),
@@ -233,7 +240,9 @@ def _tag(row: Row[Any], read: _Read, children: Mapping[str, Row[Any]]) -> Tag:
 
 
 def _read(connection: Connection, repository_id: int, rows: Sequence[Row[Any]]) -> dict[str, _Read]:
-    """By digest, the indexes among them, and what only its layers tell from an image."""
+    """Decode the indexes, and the manifests that only their layers classify, within a size
+    limit.
+    """
     sizes = {row.digest: row.size for row in rows if _must_read(row)}
     wanted: list[str] = []
     total = 0
@@ -269,7 +278,7 @@ def _read_payload(payload: bytes) -> _Read:
     )
 
 
-def _children(
+def _read_children(
     connection: Connection, repository_id: int, listed: Iterable[Sequence[_Descriptor]]
 ) -> dict[str, Row[Any]]:
     digests = list(dict.fromkeys(each.digest for index in listed for each in index))
@@ -286,21 +295,21 @@ def _children(
     return found
 
 
-def _platforms(
+def _make_platforms(
     row: Row[Any],
     images: Sequence[_Descriptor],
     children: Mapping[str, Row[Any]],
 ) -> tuple[Platform, ...]:
     if row.media_type not in INDEXES:
-        return (_platform(row, None),)
+        return (_make_platform(row, None),)
     return tuple(
-        _platform(children[each.digest], each.platform)
+        _make_platform(children[each.digest], each.platform)
         for each in images
         if each.digest in children
     )
 
 
-def _platform(row: Row[Any], said: Mapping[str, Any] | None) -> Platform:
+def _make_platform(row: Row[Any], said: Mapping[str, Any] | None) -> Platform:
     said = said or {}
     return Platform(
         os=str(said.get("os") or row.os),
@@ -317,7 +326,7 @@ def _is_image(entry: _Descriptor) -> bool:
 
 
 def _decode(payload: bytes) -> _Manifest:
-    """What isn't the shape of a manifest has nothing in it: anybody may push anything."""
+    """Decode a manifest; anything else that was pushed counts as an empty one."""
     try:
         return msgspec.json.decode(payload, type=_Manifest)
     except msgspec.MsgspecError:
@@ -334,10 +343,10 @@ def get_image(connection: Connection, repository_id: int, platform: Platform) ->
     return Image(
         platform,
         found.config.digest if found.config else "",
-        tuple(_layer(each) for each in found.layers or ()),
+        tuple(_make_layer(each) for each in found.layers or ()),
     )
 
 
-def _layer(said: _Descriptor) -> Layer:
+def _make_layer(said: _Descriptor) -> Layer:
     title = (said.annotations or {}).get("org.opencontainers.image.title", "")
     return Layer(said.digest, said.size, said.media_type, title)

@@ -1,1 +1,1 @@
-"""Where blobs are kept: the driver protocol and its implementations."""
+"""Storage for blobs: the driver protocol and its implementations."""

@@ -1,11 +1,10 @@
-"""Where the bytes of blobs are kept, behind seven methods.
+"""The protocol of storage drivers, which keep the bytes of blobs.
 
-A driver knows digests and bytes; which repository may read them, and when they may go, is the
-database's business. Blobs come from a staged file whose digest was checked, so a driver never
-sees a blob that isn't complete.
+A driver knows digests and bytes; the database decides which repository may read them and when they
+are removed. Blobs come from staged files whose digest was checked, so they are always complete.
 
-All methods block and may be called from any thread, also for the same digest at once. `put` has
-returned: the blob survives a power cut. `put` of a blob that is there replaces it by equal bytes.
+All methods block and may be called from any thread, also for the same digest at once. Once `put`
+has returned, the blob survives a power cut; an existing blob is replaced by equal bytes.
 """
 
 from collections.abc import Iterator
@@ -19,7 +18,7 @@ from sampan.lib.dataclass import dataclass
 
 @dataclass(frozen=True, slots=True)
 class StoredBlob:
-    """`modified_ns` is when it was put."""
+    """A blob in the storage; `modified_ns` is when it was put there."""
 
     digest: str
     size: int
@@ -37,20 +36,21 @@ class StorageDriver(Protocol):
     """Called by the registry's blobs and by gc."""
 
     def put(self, digest: str, staged: Path) -> None:
-        """Keep the file's bytes; `staged` is gone afterwards."""
+        """Store the file as a blob; `staged` is gone afterwards."""
         ...
 
     def find_size(self, digest: str) -> int | None:
-        """None if it isn't there."""
+        """Return the blob's size, or None if it is missing."""
         ...
 
     def local_path(self, digest: str) -> Path | None:
-        """The blob as a file to send from, if this driver has one. Doesn't look whether it is."""
+        """Return the blob's file, without checking that it exists; None for a remote storage."""
         ...
 
     def sign_address(self, digest: str) -> str | None:
-        """Where clients may fetch the blob themselves for some minutes, if this driver has that.
-        Doesn't look whether it is there."""
+        """Return a URL from which clients can fetch the blob for some minutes, if there are
+        such.
+        """
         ...
 
     def open(self, digest: str, start: int, end: int) -> AbstractContextManager[BinaryIO]:
@@ -58,9 +58,11 @@ class StorageDriver(Protocol):
         ...
 
     def remove(self, digest: str) -> None:
-        """Idempotent."""
+        """Remove the blob, if it exists."""
         ...
 
     def list(self) -> Iterator[StoredBlob]:
-        """In no order; what comes or goes meanwhile may be in it or not."""
+        """Yield all blobs in no order; those added or removed meanwhile may be among them or
+        not.
+        """
         ...

@@ -25,7 +25,7 @@ class FilesystemDriver:
         self._blobs.mkdir(parents=True, exist_ok=True, mode=0o700)
 
     def put(self, digest: str, staged: Path) -> None:
-        place = self._place(digest)
+        place = self._locate(digest)
         self._make_folder(place.parent)
         descriptor = os.open(staged, os.O_RDWR | os.O_CLOEXEC)
         try:
@@ -45,12 +45,12 @@ class FilesystemDriver:
 
     def find_size(self, digest: str) -> int | None:
         try:
-            return self._place(digest).stat().st_size
+            return self._locate(digest).stat().st_size
         except FileNotFoundError:
             return None
 
     def local_path(self, digest: str) -> Path | None:
-        return self._place(digest)
+        return self._locate(digest)
 
     def sign_address(self, digest: str) -> str | None:
         return None
@@ -58,7 +58,7 @@ class FilesystemDriver:
     @contextmanager
     def open(self, digest: str, start: int, end: int) -> Iterator[BinaryIO]:
         try:
-            opened = self._place(digest).open("rb")
+            opened = self._locate(digest).open("rb")
         except FileNotFoundError:
             raise BlobMissing(digest) from None
         with opened:
@@ -66,7 +66,7 @@ class FilesystemDriver:
             yield opened
 
     def remove(self, digest: str) -> None:
-        self._place(digest).unlink(missing_ok=True)
+        self._locate(digest).unlink(missing_ok=True)
 
     def list(self) -> Iterator[StoredBlob]:
         for algorithm in sorted(self._blobs.iterdir()):
@@ -77,6 +77,6 @@ class FilesystemDriver:
                         digest = f"{algorithm.name}:{file.name}"
                         yield StoredBlob(digest, status.st_size, status.st_mtime_ns)
 
-    def _place(self, digest: str) -> Path:
+    def _locate(self, digest: str) -> Path:
         algorithm, _, encoded = digest.partition(":")
         return self._blobs / algorithm / encoded[:2] / encoded

@@ -31,7 +31,7 @@ class StoreFailed(Unavailable):
 
 
 class S3Driver:
-    """One client, which is safe for threads."""
+    """Stores blobs in a bucket, through one thread-safe client."""
 
     def __init__(self, url: str, *, endpoint: str = "", region: str = "") -> None:
         parts = urlsplit(url)
@@ -43,16 +43,16 @@ class S3Driver:
         self._client, self._transfer, self._errors = _client(endpoint, region)
 
     def put(self, digest: str, staged: Path) -> None:
-        with self._failures():
+        with self._translate_errors():
             self._client.upload_file(
-                str(staged), self._bucket, self._key(digest), Config=self._transfer
+                str(staged), self._bucket, self._name_blob(digest), Config=self._transfer
             )
         staged.unlink(missing_ok=True)
 
     def find_size(self, digest: str) -> int | None:
         try:
-            with self._failures(digest):
-                found = self._client.head_object(Bucket=self._bucket, Key=self._key(digest))
+            with self._translate_errors(digest):
+                found = self._client.head_object(Bucket=self._bucket, Key=self._name_blob(digest))
         except BlobMissing:
             return None
         return int(found["ContentLength"])
@@ -61,20 +61,20 @@ class S3Driver:
         return None
 
     def sign_address(self, digest: str) -> str | None:
-        with self._failures():
+        with self._translate_errors():
             return str(
                 self._client.generate_presigned_url(
                     "get_object",
-                    Params={"Bucket": self._bucket, "Key": self._key(digest)},
+                    Params={"Bucket": self._bucket, "Key": self._name_blob(digest)},
                     ExpiresIn=SIGNED_S,
                 )
             )
 
     @contextmanager
     def open(self, digest: str, start: int, end: int) -> Iterator[BinaryIO]:
-        with self._failures(digest):
+        with self._translate_errors(digest):
             found = self._client.get_object(
-                Bucket=self._bucket, Key=self._key(digest), Range=f"bytes={start}-{end - 1}"
+                Bucket=self._bucket, Key=self._name_blob(digest), Range=f"bytes={start}-{end - 1}"
             )
         body = found["Body"]
         try:
@@ -83,58 +83,63 @@ class S3Driver:
             body.close()
 
     def remove(self, digest: str) -> None:
-        with self._failures():
-            self._client.delete_object(Bucket=self._bucket, Key=self._key(digest))
+        with self._translate_errors():
+            self._client.delete_object(Bucket=self._bucket, Key=self._name_blob(digest))
 
     def list(self) -> Iterator[StoredBlob]:
-        for key, size, modified in self._objects(self._prefix):
+        for key, size, modified in self._list_objects(self._prefix):
             algorithm, _, rest = key.removeprefix(self._prefix).partition("/")
             digest = f"{algorithm}:{rest.rpartition('/')[2]}"
             yield StoredBlob(digest, size, int(modified.timestamp() * 1e9))
 
-    def _objects(self, prefix: str) -> Iterator[tuple[str, int, datetime]]:
+    def _list_objects(self, prefix: str) -> Iterator[tuple[str, int, datetime]]:
         """Yield key, size and time of all objects below `prefix`; S3 lists a thousand a page."""
         pages = self._client.get_paginator("list_objects_v2")
-        with self._failures():
+        with self._translate_errors():
             for page in pages.paginate(Bucket=self._bucket, Prefix=prefix):
                 for found in page.get("Contents", ()):
                     yield found["Key"], int(found["Size"]), found["LastModified"]
 
     def put_piece(self, upload: str, start: int, staged: Path) -> None:
-        """Of an upload that other hubs may go on with: see v2/relay.py."""
-        with staged.open("rb") as file, self._failures():
+        """Store an upload's bytes from `start` on, for other hubs: see v2/relay.py."""
+        with staged.open("rb") as file, self._translate_errors():
             file.seek(start)
             self._client.upload_fileobj(
-                file, self._bucket, self._piece(upload, start), Config=self._transfer
+                file, self._bucket, self._name_piece(upload, start), Config=self._transfer
             )
 
     def list_pieces(self, upload: str) -> Sequence[tuple[int, int]]:
-        prefix = self._piece(upload)
-        starts = ((int(key.removeprefix(prefix)), size) for key, size, _ in self._objects(prefix))
+        prefix = self._name_piece(upload)
+        starts = (
+            (int(key.removeprefix(prefix)), size) for key, size, _ in self._list_objects(prefix)
+        )
         return [(start, start + size) for start, size in starts]
 
     @contextmanager
     def open_piece(self, upload: str, start: int) -> Iterator[BinaryIO]:
-        with self._failures():
-            found = self._client.get_object(Bucket=self._bucket, Key=self._piece(upload, start))
+        with self._translate_errors():
+            found = self._client.get_object(
+                Bucket=self._bucket, Key=self._name_piece(upload, start)
+            )
         with closing(found["Body"]) as body:
             yield body
 
     def remove_pieces(self, upload: str) -> None:
         for start, _ in self.list_pieces(upload):
-            with self._failures():
-                self._client.delete_object(Bucket=self._bucket, Key=self._piece(upload, start))
+            with self._translate_errors():
+                self._client.delete_object(Bucket=self._bucket, Key=self._name_piece(upload, start))
 
-    def _piece(self, upload: str, start: int | None = None) -> str:
+    def _name_piece(self, upload: str, start: int | None = None) -> str:
         place = self._prefix.removesuffix("blobs/") + f"uploads/{upload}/"
         return place if start is None else f"{place}{start:015}"
 
-    def _key(self, digest: str) -> str:
+    def _name_blob(self, digest: str) -> str:
         algorithm, _, encoded = digest.partition(":")
         return f"{self._prefix}{algorithm}/{encoded[:2]}/{encoded}"
 
     @contextmanager
-    def _failures(self, digest: str = "") -> Iterator[None]:
+    def _translate_errors(self, digest: str = "") -> Iterator[None]:
+        """Turn boto3's errors into StoreFailed, or BlobMissing if `digest` isn't there."""
         try:
             yield
         except self._errors as error:
@@ -145,8 +150,9 @@ class S3Driver:
 
 
 def _client(endpoint: str, region: str) -> tuple[Any, Any, tuple[type[Exception], ...]]:
-    """The client, its way of uploading, and what it raises. boto3 is imported here alone: it is
-    an extra, and takes longer to import than the rest of the hub."""
+    """Return the client, its upload settings and its error classes. boto3 is imported only here: it
+    is optional, and slower to import than the rest of the hub.
+    """
     try:
         import boto3
         from boto3.exceptions import Boto3Error

@@ -1,1 +1,1 @@
-"""Tags by rule: which go by themselves, and which can't be changed."""
+"""Rules for tags: retention and immutable tags."""

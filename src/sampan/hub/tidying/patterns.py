@@ -39,11 +39,12 @@ def is_expression(text: str) -> bool:
 
 
 def is_shell(text: str) -> bool:
+    """Return whether the text is a shell pattern rather than a regular expression."""
     return bool(_SHELL.fullmatch(text)) and not _DOT_FOR_ANY.search(text)
 
 
 def translate_shell(text: str) -> str:
-    """Return the expression that fits the same names."""
+    """Translate a shell pattern into a regular expression for whole names."""
     found = []
     for part in re.findall(r"\[!?[^\]]+\]|.", text):
         if len(part) > 1:
@@ -54,7 +55,7 @@ def translate_shell(text: str) -> str:
 
 
 def compile_expression(expression: str, *, given: str = "") -> "re2._Regexp[str]":
-    """Raises BadPattern, which names what was given."""
+    """Compile an expression with RE2. Raises BadPattern, which quotes `given`."""
     import re2  # it takes longer to load than the rest of the registry's rules
 
     options = re2.Options()
@@ -78,7 +79,7 @@ def _compile(text: str) -> "re2._Regexp[str]":
 
 
 def matches_any(name: str, patterns: Iterable[str]) -> bool:
-    """Raises BadPattern."""
+    """Return whether the name matches one of the patterns. Raises BadPattern."""
     return any(
         name == each if _PLAIN.fullmatch(each) else bool(_compile(each).search(name))
         for each in patterns

@@ -1,7 +1,7 @@
-"""Which tags go by themselves. Pure: what is known of the tags comes in, decisions go out.
+"""Decide which tags a retention rule removes. Pure.
 
-A rule says what stays; a tag goes when nothing keeps it. What a tag that stays needs is never
-taken: signatures and their like (`sha256-....sig`) go with the image that they belong to.
+A rule says which tags are kept; all others are removed. Signatures and their like
+(`sha256-....sig`) are kept or removed together with their image.
 """
 
 import re
@@ -20,11 +20,11 @@ _BELONGS = re.compile(r"(sha256|sha512)-([0-9a-f]{64,128})(\..*)?")
 
 
 class BadRule(InvalidArgument):
-    """What was given as a rule isn't one."""
+    """A retention rule or a list of patterns is invalid."""
 
 
 class Retention(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """As it is stored and as the API has it. At least one of the numbers is given."""
+    """A rule, as it is stored and as the API shows it. At least one of the numbers is given."""
 
     newest: int | None = None  # so many of the newest stay
     younger_days: int | None = None  # pushed within
@@ -35,7 +35,7 @@ class Retention(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """A tag."""
+    """The facts about a tag that a rule looks at."""
 
     name: str
     digest: str
@@ -45,14 +45,14 @@ class Known:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """`kept_by` "" for a tag that goes."""
+    """A tag with the reason why it is kept; `kept_by` is "" if it is removed."""
 
     tag: Known
     kept_by: str
 
 
 def check(rule: Retention) -> Retention:
-    """Raises BadRule, BadPattern."""
+    """Return the rule if it is valid. Raises BadRule, BadPattern."""
     numbers = (rule.newest, rule.younger_days, rule.pulled_days)
     if all(each is None for each in numbers):
         raise BadRule("say how many tags stay, or for how long: else all would go")
@@ -71,7 +71,7 @@ def check_patterns(texts: Sequence[str]) -> None:
 
 
 def belongs_to(name: str) -> str:
-    """The digest of the image whose signature, or the like, a tag of this name is; "" of others."""
+    """Return the digest of the image that a tag like `sha256-....sig` is attached to, else ""."""
     found = _BELONGS.fullmatch(name)
     return f"{found[1]}:{found[2]}" if found else ""
 
@@ -85,8 +85,11 @@ def decide(
     contained: Mapping[str, Collection[str]] | None = None,
     present: Collection[str] = (),
 ) -> list[Decision]:
-    """Newest first. `contained`: of an index, the images in it. `present`: images that are there,
-    with a tag or without."""
+    """Decide for each tag, newest first, whether the rule keeps it.
+
+    `contained` has the images of each index; `present` are all images in the repository, tagged or
+    not.
+    """
     inside = contained or {}
     ordered = sorted(tags, key=lambda each: (-each.pushed_ns, each.name))
     images = [each for each in ordered if not belongs_to(each.name)]
@@ -94,7 +97,7 @@ def decide(
     meant = {each.name for each in mine}
     newest = {each.name for each in mine[: rule.newest or 0]}
     kept = {
-        each.name: _keeper(each, rule, now_ns, newest, immutable)
+        each.name: _find_reason(each, rule, now_ns, newest, immutable)
         if each.name in meant
         else "not meant"
         for each in images
@@ -110,9 +113,10 @@ def decide(
     return [Decision(each, kept[each.name]) for each in ordered]
 
 
-def _keeper(
+def _find_reason(
     tag: Known, rule: Retention, now_ns: int, newest: Collection[str], immutable: Sequence[str]
 ) -> str:
+    """Return the reason why the tag is kept, or "" if there is none."""
     if matches_any(tag.name, immutable):
         return "immutable"
     if matches_any(tag.name, rule.keep):

@@ -37,7 +37,7 @@ class TagImmutable(Denied):
 
 
 def check_governs(connection: Connection, caller: Caller, namespace: str) -> None:
-    """Whose account it is, and an organisation's owners. Raises NotGoverning."""
+    """Raise NotGoverning unless the caller owns the account or organisation."""
     _, facts = standing(connection, caller, namespace, "-")  # no repository is called so
     if level_of(facts)[0] < Level.OWNER:
         raise NotGoverning(namespace)
@@ -59,7 +59,9 @@ def immutable_of(connection: Connection, repository_id: int) -> tuple[str, ...]:
 
 
 def set_immutable(connection: Connection, repository_id: int, patterns: Sequence[str]) -> None:
-    """None: all may change. Raises BadRule, BadPattern."""
+    """Replace the patterns of immutable tags; without any, all may change. Raises BadRule,
+    BadPattern.
+    """
     check_patterns(patterns)
     stored = msgspec.json.encode(list(dict.fromkeys(patterns))).decode() if patterns else None
     mine = repositories.c.id == repository_id
@@ -68,14 +70,14 @@ def set_immutable(connection: Connection, repository_id: int, patterns: Sequence
 
 
 def list_fitting(connection: Connection, repository_id: int, patterns: Sequence[str]) -> list[str]:
-    """Return the tags that patterns are for. Raises BadRule, BadPattern."""
+    """Return the repository's tags that match the patterns. Raises BadRule, BadPattern."""
     check_patterns(patterns)
     mine = select(tags.c.name).where(tags.c.repository_id == repository_id).order_by(tags.c.name)
     return [name for name in connection.execute(mine).scalars() if matches_any(name, patterns)]
 
 
 def check_move(connection: Connection, repository_id: int, name: str, digest: str) -> None:
-    """Before a tag leads to `digest`. Raises TagImmutable where it led elsewhere."""
+    """Raise TagImmutable if an immutable tag would move to another digest."""
     mine = (tags.c.repository_id == repository_id) & (tags.c.name == name)
     before = connection.execute(select(tags.c.digest).where(mine)).scalar_one_or_none()
     if before not in {None, digest}:
@@ -83,7 +85,7 @@ def check_move(connection: Connection, repository_id: int, name: str, digest: st
 
 
 def check_removal(connection: Connection, repository_id: int, names: Sequence[str]) -> None:
-    """Raises TagImmutable."""
+    """Raise TagImmutable if one of the tags is immutable."""
     patterns = immutable_of(connection, repository_id)
     for name in names:
         if matches_any(name, patterns):
@@ -91,7 +93,7 @@ def check_removal(connection: Connection, repository_id: int, names: Sequence[st
 
 
 def retention_of(connection: Connection, repository_id: int) -> Retention | None:
-    """The repository's own."""
+    """Return the repository's own rule, not its namespace's."""
     mine = repositories.c.id == repository_id
     return parse_retention(
         connection.execute(select(repositories.c.retention).where(mine)).scalar_one_or_none()
@@ -107,17 +109,18 @@ def namespace_retention(connection: Connection, name: str) -> Retention | None:
 
 def set_retention(connection: Connection, repository_id: int, rule: Retention | None) -> None:
     """Raises BadRule, BadPattern."""
-    mine, stored = repositories.c.id == repository_id, _stored(rule)
+    mine, stored = repositories.c.id == repository_id, _encode_rule(rule)
     note_repository(connection, repository_id, "repo.rules", retention=stored or "")
     connection.execute(update(repositories).where(mine).values(retention=stored))
 
 
 def set_namespace_retention(connection: Connection, name: str, rule: Retention | None) -> bool:
-    """False if there is no such. Raises BadRule, BadPattern.
+    """Set the rule for all repositories; return False if there is no such namespace.
 
-    `library` is there without having been made: a rule may come before its first push.
+    `library` is created if need be, so its rule may come before its first push. Raises BadRule,
+    BadPattern.
     """
-    mine, stored = update(namespaces).where(namespaces.c.name == name), _stored(rule)
+    mine, stored = update(namespaces).where(namespaces.c.name == name), _encode_rule(rule)
     if not connection.execute(mine.values(retention=stored)).rowcount:
         if name != OFFICIAL:
             return False
@@ -130,5 +133,5 @@ def set_namespace_retention(connection: Connection, name: str, rule: Retention |
     return True
 
 
-def _stored(rule: Retention | None) -> str | None:
+def _encode_rule(rule: Retention | None) -> str | None:
     return msgspec.json.encode(check(rule)).decode() if rule else None

@@ -1,6 +1,6 @@
-"""Applying rules: a repository at a time, each in one transaction that looks again.
+"""Apply retention rules, each repository in one transaction that decides anew.
 
-What is removed is a tag; its image goes like that of any removed tag, by the garbage collection.
+Only tags are removed; the garbage collection takes their images later.
 """
 
 import logging
@@ -26,7 +26,7 @@ PREVIEWED = 50  # repositories on one page
 
 @dataclass(frozen=True, slots=True)
 class Ruled:
-    """A repository that a rule is for."""
+    """A repository with the retention rule that applies to it."""
 
     id: int
     path: str
@@ -34,7 +34,7 @@ class Ruled:
 
 
 def find_ruled(connection: Connection, path: str = "") -> list[Ruled]:
-    """`path`: NAMESPACE or NAMESPACE/REPOSITORY; "" for all."""
+    """Return the repositories with a rule, below `path`: NAMESPACE[/REPOSITORY], "" for all."""
     namespace, _, name = path.partition("/")
     query = select(
         repositories.c.id,
@@ -57,7 +57,7 @@ def find_ruled(connection: Connection, path: str = "") -> list[Ruled]:
 
 
 def preview(connection: Connection, repository_id: int, rule: Retention) -> list[Decision]:
-    """What the rule would do now."""
+    """Return the rule's decision for each tag of the repository, without removing any."""
     mine = tags.c.repository_id == repository_id
     columns = (tags.c.name, tags.c.digest, tags.c.pushed_ns, tags.c.pulled_ns)
     known = [Known(*row) for row in connection.execute(select(*columns).where(mine))]
@@ -83,7 +83,7 @@ def preview(connection: Connection, repository_id: int, rule: Retention) -> list
 def preview_namespace(
     connection: Connection, name: str, rule: Retention
 ) -> dict[str, list[Decision]]:
-    """By repository; those with a rule of their own aren't meant."""
+    """Preview a rule for the namespace's first repositories without a rule of their own."""
     mine = select(repositories.c.id, repositories.c.name).join(
         namespaces, namespaces.c.id == repositories.c.namespace_id
     )
@@ -95,14 +95,14 @@ def preview_namespace(
 
 
 class Tidier:
-    """Blocks: for worker threads and `sampan hub rules apply`."""
+    """Removes tags by rule. Blocks."""
 
     def __init__(self, database: Database, plan: Plan) -> None:
         self._database = database
         self._plan = plan
 
     def apply(self, path: str = "") -> dict[str, list[str]]:
-        """The tags that went, by repository."""
+        """Remove the tags that no rule keeps, and return them by repository."""
         found: dict[str, list[str]] = {}
         for each in self._database.read_now(lambda connection: find_ruled(connection, path)):
             if gone := self._database.write_now(partial(self._tidy, ruled=each)):

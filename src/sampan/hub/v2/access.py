@@ -1,12 +1,9 @@
-"""Who may do what in the registry: the question that its endpoints ask before anything else.
+"""The protocol by which the registry's endpoints check rights; accounts implement it.
 
-Declared here because the endpoints use it; accounts implement it. Repository names are canonical:
-`namespace/name`, a name without a slash stands in the namespace `library` (names.canonical). Every
-endpoint asks before it looks whether anything exists, so that answers don't tell strangers.
-
-Allowing a push to a repository that doesn't exist lets the push create it. Refusing says nothing
-about existence: who may not pull gets Challenged (anonymous) or the same failure as for a
-repository that isn't there.
+Repository names are canonical: `namespace/name`, and a name without a slash is in `library`. Every
+endpoint checks before it looks whether anything exists. A refusal doesn't reveal existence either:
+anonymous callers are challenged, others get the same failure as for a missing repository. An
+allowed push to a missing repository creates it.
 """
 
 from collections.abc import Sequence
@@ -22,7 +19,9 @@ Action = Literal["pull", "push", "delete"]
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Who asks; `name` is None for anonymous. `is_admin` is the administrator of the hub."""
+    """The caller; `name` is None for anonymous, and `is_admin` marks an administrator of the
+    hub.
+    """
 
     name: str | None = None
     is_admin: bool = False
@@ -37,18 +36,18 @@ class Challenged(Unauthenticated):
 
 
 class Access(Protocol):
-    """Called on the event loop, before the request's body is read."""
+    """Checks rights, on the event loop and before the request's body is read."""
 
     async def authenticate(self, request: web.Request) -> Identity:
-        """`GET /v2/`: raises Challenged unless good credentials came along."""
+        """Return the caller of `GET /v2/`. Raises Challenged without good credentials."""
         ...
 
     async def require(self, request: web.Request, repository: str, action: Action) -> Identity:
-        """Raises Challenged, or Denied, or NotFound where existence must stay hidden."""
+        """Return the caller if they may do the action. Raises Challenged, Denied, NotFound."""
         ...
 
     async def may_list(self, request: web.Request, repositories: Sequence[str]) -> frozenset[str]:
-        """Which of these the caller may see in the catalog. Raises Challenged for nobody."""
+        """Return the repositories that the caller may see in the catalog. Raises Challenged."""
         ...
 
 

@@ -47,7 +47,7 @@ Check = Callable[[Connection], None]  # at the end of a transaction; raises to u
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Commit:
-    """What is to become a blob; `upload` "" for one without a row."""
+    """A checked upload that is to become a blob; `upload` is "" if it has no row."""
 
     repository: str
     repository_id: int
@@ -67,7 +67,7 @@ class BlobBeingRemoved(Unavailable):
 
 
 class Blobs:
-    """What repositories may read. `lease_s` is gc's."""
+    """Commits blobs and links them to repositories. `lease_s` is the garbage collection's."""
 
     def __init__(
         self,
@@ -86,7 +86,7 @@ class Blobs:
         self._committing: Counter[str] = Counter()
 
     async def get_size(self, repository: str, digest: str) -> int:
-        """Raises BlobUnknown."""
+        """Return the size of a blob that the repository may read. Raises BlobUnknown."""
         found = await self._database.read(
             lambda connection: repositories.find_link(connection, repository, digest)
         )
@@ -95,7 +95,7 @@ class Blobs:
         return found.size
 
     async def get_size_for_push(self, repository: str, digest: str) -> int:
-        """The same, and the asker may rely on the blob for the length of a lease."""
+        """Like `get_size`, and renew the blob's lease, since a push may now rely on it."""
 
         def renew(connection: Connection) -> bool:
             repository_id = repositories.find_id(connection, repository)
@@ -114,9 +114,9 @@ class Blobs:
         return found.size
 
     async def commit(self, wanted: Commit, staged: Path, check: Check) -> None:
-        """Keep the bytes of a checked file, which is gone afterwards.
+        """Store a checked file as a blob of the repository; the file is gone afterwards.
 
-        Raises NameUnknown for a repository that was removed meanwhile, and what `check` raises.
+        Raises NameUnknown if the repository was removed meanwhile, and whatever `check` raises.
         """
         self._committing[wanted.digest] += 1
         try:
@@ -149,7 +149,7 @@ class Blobs:
             raise BlobBeingRemoved(digest)
 
     def _take_away(self, digest: str) -> None:
-        """What was claimed and never published. gc's protocol, for one blob."""
+        """Remove a blob that was claimed and never published, in the steps that gc takes."""
         linked = exists().where(repository_blobs.c.digest == blobs.c.digest)
         mine = (blobs.c.digest == digest) & (blobs.c.state == ARRIVING) & ~linked
         with self._sweep.hold():
@@ -167,9 +167,9 @@ class Blobs:
     async def mount(
         self, ensure: repositories.Ensure, digest: str, source: str, check: Check
     ) -> bool:
-        """Let a repository read a blob that `source` may read. False if there is none.
+        """Link a blob of the repository `source` to another one; return False if `source` lacks it.
 
-        `ensure` finds or makes the repository; raises what `check` raises.
+        `ensure` finds or creates the other repository. Raises whatever `check` raises.
         """
 
         def run(connection: Connection) -> bool:
@@ -213,7 +213,7 @@ class Blobs:
 
 
 def _claim(connection: Connection, wanted: Commit) -> str:
-    """The state of the row before; `arriving` also when there was none. Raises NameUnknown."""
+    """Insert or touch the blob's row and return its state. Raises NameUnknown."""
     _check_there(connection, wanted)
     digest, size, now = wanted.digest, wanted.size, time.time_ns()
     connection.execute(
@@ -231,6 +231,7 @@ def _claim(connection: Connection, wanted: Commit) -> str:
 
 
 def _publish(connection: Connection, wanted: Commit) -> bool:
+    """Make the blob live and link it; return False if gc has begun to remove it."""
     _check_there(connection, wanted)
     changed = connection.execute(
         update(blobs)
@@ -246,7 +247,7 @@ def _publish(connection: Connection, wanted: Commit) -> bool:
 
 
 def _check_there(connection: Connection, wanted: Commit) -> None:
-    """Repositories are removed by this process's own transactions, which exclude each other."""
+    """Raise NameUnknown if the repository was removed meanwhile."""
     row = repository_rows.c.id == wanted.repository_id
     if connection.execute(select(repository_rows.c.id).where(row)).first() is None:
         raise NameUnknown(wanted.repository)

@@ -1,4 +1,4 @@
-"""What the endpoints share: one call with its target, and the graph that they work on."""
+"""One request to the registry, and the parts that its endpoints work with."""
 
 from aiohttp import web
 
@@ -18,7 +18,7 @@ from sampan.lib.workers import Workers
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """Made once, by the hub's wiring."""
+    """The parts that the registry's endpoints use; made once, by the hub's wiring."""
 
     access: Access
     database: Database
@@ -36,7 +36,7 @@ class Parts:
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One request. `require` comes before anything that looks at the repository."""
+    """One request. Endpoints call `require` before they look at the repository."""
 
     request: web.Request
     target: Target
@@ -50,5 +50,5 @@ class Call:
         return str(self.request.query.get(name, ""))
 
     def path(self, *rest: str) -> str:
-        """Below the repository, under the name that the client used."""
+        """Return a path below the repository, with its name as the client wrote it."""
         return "/".join(("/v2", self.target.name, *rest))

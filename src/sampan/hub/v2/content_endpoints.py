@@ -39,14 +39,14 @@ async def delete_blob(call: Call) -> web.StreamResponse:
     return web.Response(status=202, headers={**API_VERSION, "Docker-Content-Digest": digest})
 
 
-def _reference(call: Call) -> str:
+def _read_reference(call: Call) -> str:
     item = call.target.item
     return check_digest(item) if is_digest(item) else check_tag(item)
 
 
 async def read_manifest(call: Call) -> web.StreamResponse:
     await call.require("pull")
-    reference = _reference(call)
+    reference = _read_reference(call)
     found = await call.parts.database.read(
         lambda connection: manifests.get(connection, call.target.repository, reference)
     )
@@ -66,7 +66,7 @@ async def read_manifest(call: Call) -> web.StreamResponse:
 
 
 async def _renew(call: Call, found: Stored) -> None:
-    """Whoever asks whether a manifest is there may rely on it for a while."""
+    """Renew a manifest's lease: a client that asks by HEAD may rely on it for a while."""
     lease_ns = call.parts.lease_s * 1_000_000_000
     if not found.is_released and found.touched_ns < time.time_ns() - lease_ns // RENEW_SHARE:
         await call.parts.database.write(
@@ -76,15 +76,15 @@ async def _renew(call: Call, found: Stored) -> None:
 
 async def put_manifest(call: Call) -> web.StreamResponse:
     identity = await call.require("push")
-    reference = _reference(call)
-    payload = await _body(call.request)
+    reference = _read_reference(call)
+    payload = await _read_body(call.request)
     call.parts.room.check(len(payload))  # it goes into the database
     digest = digest_of(payload, algorithm_of(reference) if is_digest(reference) else "sha256")
     if is_digest(reference) and digest != reference:
         raise DigestInvalid(reference, f"content has the digest {digest}")
-    tags = _tags(call, reference)
+    tags = _read_tags(call, reference)
     facts = documents.read(payload, call.request.headers.get("Content-Type", ""))
-    platform = await _platform(call, facts)
+    platform = await _read_platform(call, facts)
     pushed = Pushed(digest, payload, facts, platform, identity.name)
 
     def keep(connection: Connection) -> None:
@@ -106,15 +106,15 @@ async def put_manifest(call: Call) -> web.StreamResponse:
     return response
 
 
-def _tags(call: Call, reference: str) -> list[str]:
+def _read_tags(call: Call, reference: str) -> list[str]:
     if not is_digest(reference):
         return [reference]
     given = [check_tag(tag) for tag in call.request.query.getall("tag", [])]
     return list(dict.fromkeys(given))[:TAGS_MOST]
 
 
-async def _body(request: web.Request) -> bytes:
-    """Raises ManifestTooLarge before more is read."""
+async def _read_body(request: web.Request) -> bytes:
+    """Read a manifest from the request. Raises ManifestTooLarge before more is read."""
     if (request.content_length or 0) > PAYLOAD_MOST:
         raise ManifestTooLarge(PAYLOAD_MOST)
     payload = bytearray()
@@ -125,8 +125,8 @@ async def _body(request: web.Request) -> bytes:
     return bytes(payload)
 
 
-async def _platform(call: Call, facts: Facts) -> PlatformFacts:
-    """From the config, if it is an image's and in this repository; `put` refuses otherwise."""
+async def _read_platform(call: Call, facts: Facts) -> PlatformFacts:
+    """Read the platform from the image's config; empty for artifacts and missing configs."""
     digest = facts.config
     if digest is None or facts.config_media_type not in mediatypes.CONFIGS:
         return PlatformFacts()
@@ -149,7 +149,7 @@ def _read_all(call: Call, digest: str, size: int) -> bytes:
 
 async def delete_manifest(call: Call) -> web.StreamResponse:
     await call.require("delete")
-    reference = _reference(call)
+    reference = _read_reference(call)
     short = call.parts.room.is_short()
     await call.parts.database.write(
         lambda connection: manifests.remove(

@@ -54,7 +54,9 @@ class _Config(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """`blobs` must be in the repository, `manifests` too; the subject may come later."""
+    """The facts of a manifest. Its `blobs` and `manifests` must exist; its subject may come
+    later.
+    """
 
     media_type: str
     artifact_type: str
@@ -74,12 +76,12 @@ class PlatformFacts:
 
 
 def read(payload: bytes, content_type: str) -> Facts:
-    """Raises ManifestInvalid."""
+    """Check a pushed manifest and return its facts. Raises ManifestInvalid."""
     try:
         document = msgspec.json.decode(payload, type=_Document)
     except (msgspec.DecodeError, RecursionError) as error:
         raise ManifestInvalid("manifest invalid", reason=str(error)) from error
-    media_type = _media_type(document, content_type)
+    media_type = _check_media_type(document, content_type)
     config = document.config
     layers = document.layers or []
     children = document.manifests or []
@@ -100,7 +102,7 @@ def read(payload: bytes, content_type: str) -> Facts:
     )
 
 
-def _media_type(document: _Document, content_type: str) -> str:
+def _check_media_type(document: _Document, content_type: str) -> str:
     said = content_type.partition(";")[0].strip().lower()
     inside = document.mediaType
     found = said or inside or ""
@@ -123,7 +125,7 @@ def _media_type(document: _Document, content_type: str) -> str:
 
 
 def read_platform(config: bytes) -> PlatformFacts:
-    """From an image config; empty when it is none."""
+    """Return the platform in an image config; empty if the bytes aren't one."""
     try:
         found = msgspec.json.decode(config, type=_Config)
     except (msgspec.DecodeError, RecursionError):
@@ -132,5 +134,5 @@ def read_platform(config: bytes) -> PlatformFacts:
 
 
 def annotations_of(payload: bytes) -> dict[str, str]:
-    """Of a manifest that was accepted."""
+    """Return the annotations of a manifest that was accepted before."""
     return msgspec.json.decode(payload, type=_Document).annotations or {}

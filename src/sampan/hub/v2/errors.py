@@ -1,9 +1,9 @@
-"""What goes wrong in the registry: the protocol's codes, and the one map to its error bodies.
+"""The registry's errors, and their mapping to the protocol's codes and bodies.
 
     {"errors": [{"code": "BLOB_UNKNOWN", "message": "...", "detail": {...}}]}
 
-Failures of the registry's own are RegistryFailure with a code; any other kind of failure (from
-access, storage, database) has its code by kind.
+The registry's own errors are RegistryFailure with a code; all others (access, storage, database)
+get a code by their kind.
 """
 
 import logging
@@ -32,7 +32,7 @@ API_VERSION = {"Docker-Distribution-Api-Version": "registry/2.0"}
 
 
 class RegistryFailure(SampanError):
-    """`code` and `status` as in the distribution specification."""
+    """An error with a `code` and `status` of the distribution specification."""
 
     code = "UNKNOWN"
     status = 500
@@ -130,7 +130,7 @@ class TagInvalid(RegistryFailure):
 
 
 class RangeInvalid(RegistryFailure):
-    """`headers` tell the client where the upload stands."""
+    """A range that can't be served or appended; `headers` tell the client the right one."""
 
     code, status = "RANGE_INVALID", 416
 
@@ -175,8 +175,8 @@ _KINDS: tuple[tuple[type[SampanError], int, str], ...] = (
 
 
 def error_response(error: SampanError) -> web.Response:
-    """The protocol's answer to a failure."""
-    status, code = _status(error)
+    """Make the protocol's answer for an error."""
+    status, code = _find_status(error)
     headers = dict(API_VERSION)
     detail: Any = getattr(error, "detail", None) or None  # also of accounts' refusals
     if isinstance(error, RegistryFailure):
@@ -187,9 +187,9 @@ def error_response(error: SampanError) -> web.Response:
     if isinstance(error, TooManyAttempts):
         headers["Retry-After"] = str(error.wait_s)
     if isinstance(error, ManifestBlobUnknown):
-        entries = [_entry(code, error.message, {"digest": each}) for each in error.digests]
+        entries = [_make_entry(code, error.message, {"digest": each}) for each in error.digests]
     else:
-        entries = [_entry(code, error.message, detail)]
+        entries = [_make_entry(code, error.message, detail)]
     return web.Response(
         status=status,
         body=msgspec.json.encode({"errors": entries}),
@@ -198,11 +198,11 @@ def error_response(error: SampanError) -> web.Response:
     )
 
 
-def _entry(code: str, message: str, detail: Any) -> dict[str, Any]:
+def _make_entry(code: str, message: str, detail: Any) -> dict[str, Any]:
     return {"code": code, "message": message, "detail": detail}
 
 
-def _status(error: SampanError) -> tuple[int, str]:
+def _find_status(error: SampanError) -> tuple[int, str]:
     if isinstance(error, RegistryFailure):
         return error.status, error.code
     for kind, status, code in _KINDS:
@@ -212,7 +212,7 @@ def _status(error: SampanError) -> tuple[int, str]:
 
 
 def expected(error: Exception, *, what: str) -> SampanError:
-    """Any exception as one of ours; one that nobody foresaw is logged with its traceback."""
+    """Convert any exception into a SampanError; log unforeseen ones with their traceback."""
     if isinstance(error, SampanError):
         return error
     if isinstance(error, OSError):

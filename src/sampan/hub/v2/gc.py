@@ -74,7 +74,7 @@ _SECOND_NS = 1_000_000_000
 
 @dataclass(slots=True)
 class Collected:
-    """What a collection removed, or would remove."""
+    """Counts of what a collection removed, or would remove."""
 
     uploads: int = 0
     manifests: int = 0
@@ -85,7 +85,7 @@ class Collected:
 
 @dataclass(frozen=True, slots=True)
 class Ages:
-    """How old what nothing keeps must be; `untagged_s` 0 keeps manifests for ever."""
+    """The ages at which unused content is removed; `untagged_s` 0 keeps manifests for ever."""
 
     lease_s: int
     untagged_s: int
@@ -93,7 +93,7 @@ class Ages:
 
 
 class Collector:
-    """Collections may overlap: each step says in SQL what it may take."""
+    """Collects garbage. Collections may overlap: each step's SQL states what it may take."""
 
     def __init__(
         self,
@@ -121,7 +121,7 @@ class Collector:
         found = Collected()
         self._finish_removals()
         found.uploads = self._expire_uploads()
-        cut = self._before(self._ages.lease_s)
+        cut = self._compute_cut(self._ages.lease_s)
         unkept = self._is_unkept()
         found.manifests = self._repeat(partial(_drop, table=manifests, unneeded=unkept))
         found.links = self._repeat(
@@ -134,8 +134,8 @@ class Collector:
         return found
 
     def relieve(self) -> Collected:
-        """Only what people removed, and soon: pushes under way rely on none of it."""
-        cut = self._before(HURRIED_S)
+        """Remove only released content, after a minute: running pushes rely on none of it."""
+        cut = self._compute_cut(HURRIED_S)
         released = manifests.c.is_released & (manifests.c.touched_ns < cut) & is_unkept()
         unneeded = repository_blobs.c.is_released & _is_unneeded(cut)
         found = Collected()
@@ -147,8 +147,8 @@ class Collector:
         return found
 
     def preview(self) -> Collected:
-        """What `collect` would remove now, but for what only its own removals set free."""
-        lease = self._before(self._ages.lease_s)
+        """Count what `collect` would remove now, without what its own removals would set free."""
+        lease = self._compute_cut(self._ages.lease_s)
 
         def run(connection: Connection) -> Collected:
             size = func.coalesce(func.sum(blobs.c.size), 0)
@@ -164,17 +164,19 @@ class Collector:
             )
 
         found = self._database.read_now(run)
-        found.uploads = len(list(self._old_staged()))
+        found.uploads = len(list(self._list_old_staged()))
         return found
 
-    def _before(self, age_s: int) -> int:
+    def _compute_cut(self, age_s: int) -> int:
         return self._clock_ns() - age_s * _SECOND_NS
 
     def _is_unkept(self) -> ColumnElement[bool]:
-        """A condition on `manifests`, whose time is over."""
-        old = manifests.c.is_released & (manifests.c.touched_ns < self._before(self._ages.lease_s))
+        """Return a condition on `manifests`: nothing keeps it, and it is old enough."""
+        old = manifests.c.is_released & (
+            manifests.c.touched_ns < self._compute_cut(self._ages.lease_s)
+        )
         if self._ages.untagged_s:
-            old |= manifests.c.touched_ns < self._before(self._ages.untagged_s)
+            old |= manifests.c.touched_ns < self._compute_cut(self._ages.untagged_s)
         return old & is_unkept()
 
     def _repeat(self, step: Callable[[Connection], int]) -> int:
@@ -183,8 +185,8 @@ class Collector:
             total += done
         return total
 
-    def _old_staged(self) -> Iterator[Path]:
-        cut = self._before(self._ages.upload_s)
+    def _list_old_staged(self) -> Iterator[Path]:
+        cut = self._compute_cut(self._ages.upload_s)
         for path in self._staging.iterdir():
             try:
                 if path.stat().st_mtime_ns < cut:
@@ -193,8 +195,8 @@ class Collector:
                 continue  # it became a blob meanwhile
 
     def _expire_uploads(self) -> int:
-        """By the time of the last byte; a session without bytes by its start."""
-        cut = self._before(self._ages.upload_s)
+        """Remove uploads whose last byte, or else start, is too old; return their number."""
+        cut = self._compute_cut(self._ages.upload_s)
         old = select(uploads.c.id).where(uploads.c.started_ns < cut)
         listed = self._database.read_now(lambda connection: connection.execute(old).scalars().all())
         count = 0
@@ -208,9 +210,9 @@ class Collector:
         return count + self.clear_staged()
 
     def clear_staged(self) -> int:
-        """What this hub staged for uploads that are over, also those that ended at another hub."""
+        """Remove old files in the staging folder, also of uploads that ended at another hub."""
         count = 0
-        for path in self._old_staged():
+        for path in self._list_old_staged():
             path.unlink(missing_ok=True)
             count += 1
         return count
@@ -219,7 +221,7 @@ class Collector:
         """Give bytes without a row one in state `deleting`; a push that claims it first wins."""
         old = (blob for blob in self._storage.list() if blob.modified_ns < cut)
         while not self._stopping.is_set() and (batch := list(islice(old, BATCH))):
-            known = self._database.read_now(partial(_known, batch=batch))
+            known = self._database.read_now(partial(_list_known, batch=batch))
             strays = [blob for blob in batch if blob.digest not in known]
             if strays:
                 self._database.write_now(partial(_condemn, strays=strays))
@@ -242,7 +244,9 @@ class Collector:
                     return
 
     def _remove_marked(self) -> list[int]:
-        """Sizes of what was removed; the caller holds the sweep lock."""
+        """Remove a batch of blobs in state `deleting` and return their sizes. Needs the sweep
+        lock.
+        """
         marked = select(blobs.c.digest, blobs.c.size).where(blobs.c.state == DELETING)
         rows = self._database.read_now(
             lambda connection: connection.execute(marked.limit(SWEEP_BATCH)).all()
@@ -271,7 +275,7 @@ def _is_unneeded(cut: int) -> ColumnElement[bool]:
 
 
 def _drop_pending(connection: Connection, cut: int) -> None:
-    """Repositories that a push began and that have nothing: no bytes, no upload under way."""
+    """Delete old repositories that a push began and that have no content or upload."""
     held = [
         exists().where(table.c.repository_id == repositories.c.id)
         for table in (uploads, repository_blobs, manifests)
@@ -281,8 +285,11 @@ def _drop_pending(connection: Connection, cut: int) -> None:
 
 
 def _drop(connection: Connection, table: Table, unneeded: ColumnElement[bool]) -> int:
-    """One batch of a repository's manifests or links to blobs: looked at again one by one, since
-    a push may need them by now. The children of a dropped index fall in the next round."""
+    """Delete a batch of unneeded manifests or blob links and return their number.
+
+    Each is checked again, since a push may need it by now. An index's children follow in the next
+    round.
+    """
     keys = select(table.c.repository_id, table.c.digest).where(unneeded)
     rows = connection.execute(keys.limit(BATCH)).all()
     gone = 0
@@ -305,7 +312,7 @@ def _forget_upload(connection: Connection, identifier: str) -> None:
     connection.execute(delete(uploads).where(uploads.c.id == identifier))
 
 
-def _known(connection: Connection, batch: list[StoredBlob]) -> set[str]:
+def _list_known(connection: Connection, batch: list[StoredBlob]) -> set[str]:
     asked = select(blobs.c.digest).where(blobs.c.digest.in_([blob.digest for blob in batch]))
     return set(connection.execute(asked).scalars())
 

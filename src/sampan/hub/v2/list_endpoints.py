@@ -23,12 +23,12 @@ _LONGEST_NUMBER = 9
 
 async def base(call: Call) -> web.StreamResponse:
     await call.parts.access.authenticate(call.request)
-    return _json({}, {})
+    return _answer_json({}, {})
 
 
 async def list_tags(call: Call) -> web.StreamResponse:
     await call.require("pull")
-    most = _page_size(call)
+    most = _read_page_size(call)
     found = await call.parts.database.read(
         lambda connection: manifests.list_tags(
             connection,
@@ -37,27 +37,27 @@ async def list_tags(call: Call) -> web.StreamResponse:
             most=None if most is None else most + 1,
         )
     )
-    page, headers = _page(call.path("tags", "list"), found, most)
-    return _json({"name": call.target.name, "tags": page}, headers)
+    page, headers = _cut_page(call.path("tags", "list"), found, most)
+    return _answer_json({"name": call.target.name, "tags": page}, headers)
 
 
 async def list_catalog(call: Call) -> web.StreamResponse:
-    asked = _page_size(call)
+    asked = _read_page_size(call)
     most = min(CATALOG_PAGE if asked is None else asked, CATALOG_PAGE_MOST)
     visible: list[str] = []
     after = call.query("last")
     while len(visible) <= most:
-        batch = await call.parts.database.read(partial(_catalog, after=after))
+        batch = await call.parts.database.read(partial(_read_catalog, after=after))
         allowed = await call.parts.access.may_list(call.request, batch)
         visible += [path for path in batch if path in allowed]
         if len(batch) < CATALOG_PAGE_MOST:
             break
         after = batch[-1]
-    page, headers = _page("/v2/_catalog", visible[: most + 1], most)
-    return _json({"repositories": page}, headers)
+    page, headers = _cut_page("/v2/_catalog", visible[: most + 1], most)
+    return _answer_json({"repositories": page}, headers)
 
 
-def _catalog(connection: Connection, after: str) -> Sequence[str]:
+def _read_catalog(connection: Connection, after: str) -> Sequence[str]:
     query = repositories.path_of()
     path = query.selected_columns.path
     if after:
@@ -66,8 +66,8 @@ def _catalog(connection: Connection, after: str) -> Sequence[str]:
     return [row.path for row in rows]
 
 
-def _page_size(call: Call) -> int | None:
-    """None if the client didn't say. Raises PageNumberInvalid."""
+def _read_page_size(call: Call) -> int | None:
+    """Return the query's `n`, or None without one. Raises PageNumberInvalid."""
     if "n" not in call.request.query:
         return None
     text = call.query("n")
@@ -76,10 +76,10 @@ def _page_size(call: Call) -> int | None:
     return int(text)
 
 
-def _page(
+def _cut_page(
     path: str, found: Sequence[str], most: int | None
 ) -> tuple[Sequence[str], dict[str, str]]:
-    """`found` holds one more than the page when more remain."""
+    """Cut a page from `found`, which has one more item if more remain; return it with its Link."""
     if most is None or len(found) <= most:
         return found, {}
     page = found[:most]
@@ -89,7 +89,7 @@ def _page(
     return page, {"Link": f'<{path}?{query}>; rel="next"'}
 
 
-def _json(body: object, headers: dict[str, str]) -> web.Response:
+def _answer_json(body: object, headers: dict[str, str]) -> web.Response:
     return web.Response(
         body=msgspec.json.encode(body),
         content_type="application/json",

@@ -47,7 +47,7 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class Pushed:
-    """A manifest to keep, with what was read from it."""
+    """A manifest to store, with the facts that were read from it."""
 
     digest: str
     payload: bytes
@@ -57,7 +57,7 @@ class Pushed:
 
 
 def get(connection: Connection, repository: str, reference: str) -> Stored:
-    """By tag or digest. Raises ManifestUnknown, also for a repository that isn't there."""
+    """Return a manifest by tag or digest. Raises ManifestUnknown, also for a missing repository."""
     repository_id = find_id(connection, repository)
     if repository_id is None:
         raise ManifestUnknown(repository, reference)
@@ -79,7 +79,7 @@ def get(connection: Connection, repository: str, reference: str) -> Stored:
 
 
 def touch(connection: Connection, repository_id: int, digest: str) -> bool:
-    """Renew the lease of a manifest. False if it isn't there."""
+    """Renew a manifest's lease and count it again; return False if it is missing."""
     return (
         connection.execute(
             update(manifests)
@@ -91,7 +91,10 @@ def touch(connection: Connection, repository_id: int, digest: str) -> bool:
 
 
 def put(connection: Connection, repository_id: int, pushed: Pushed, names: Iterable[str]) -> bool:
-    """False if it was there and counted. Raises ManifestBlobUnknown naming each missing part."""
+    """Store a manifest and move the tags `names` to it; return whether it adds to the used storage.
+
+    Raises ManifestBlobUnknown, naming each missing part, and TagImmutable.
+    """
     facts = pushed.facts
     missing = [each for each in facts.blobs if not touch_link(connection, repository_id, each)]
     missing += [each for each in facts.manifests if not touch(connection, repository_id, each)]
@@ -174,11 +177,10 @@ def _move_tag(
 def remove(
     connection: Connection, repository: str, reference: str, *, releases_now: bool = False
 ) -> None:
-    """A tag alone, or by digest the manifest with all of its tags.
+    """Remove a tag, or by digest a manifest with all its tags. Raises ManifestUnknown,
+    TagImmutable.
 
-    Raises ManifestUnknown, TagImmutable.
-
-    `releases_now`: what that sets free counts no more, and goes after a lease.
+    With `releases_now` the content that this frees stops counting, and is collected after a lease.
     """
     repository_id = get_id(connection, repository)
     if not is_digest(reference):
@@ -207,7 +209,7 @@ def remove(
 
 
 def leads_to(repository_id: int, digest: str) -> ColumnElement[bool]:
-    """A condition on `tags`: those of the image itself, and of the indexes that it is in."""
+    """Return a condition on `tags`: the tag is the image's, or that of an index with it."""
     indexes = select(manifest_references.c.manifest_digest).where(
         manifest_references.c.repository_id == repository_id,
         manifest_references.c.target_digest == digest,
@@ -219,7 +221,7 @@ def leads_to(repository_id: int, digest: str) -> ColumnElement[bool]:
 def remove_tag(
     connection: Connection, repository_id: int, name: str, *, releases_now: bool
 ) -> bool:
-    """The manifest stays, until gc finds that nothing needs it. False if there is no such tag."""
+    """Remove a tag and leave its manifest to gc; return False if there is no such tag."""
     wanted = (tags.c.repository_id == repository_id) & (tags.c.name == name)
     digest = connection.execute(select(tags.c.digest).where(wanted)).scalar_one_or_none()
     connection.execute(delete(tags).where(wanted))
@@ -233,7 +235,7 @@ def remove_tag(
 def list_tags(
     connection: Connection, repository: str, *, after: str, most: int | None
 ) -> Sequence[str]:
-    """Sorted by bytes. Raises NameUnknown."""
+    """Return up to `most` tag names after `after`, sorted by bytes. Raises NameUnknown."""
     repository_id = get_id(connection, repository)
     query = (
         select(tags.c.name)
@@ -257,8 +259,10 @@ class Referrer:
 def list_referrers(
     connection: Connection, repository: str, digest: str, artifact_type: str, *, after: str
 ) -> tuple[list[Referrer], bool]:
-    """One page behind the digest `after`, and whether there are more. None in a repository that
-    isn't there: the specification wants no 404."""
+    """Return one page of referrers after the digest `after`, and whether more follow.
+
+    A missing repository has none: the specification wants no 404.
+    """
     mine = manifests.c.repository_id == find_id(connection, repository)
     wanted = mine & (manifests.c.subject_digest == digest) & (manifests.c.digest > after)
     if artifact_type:

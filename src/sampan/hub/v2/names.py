@@ -51,7 +51,7 @@ _ENDINGS = (
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """What a path names. `name` is as the client wrote it, `repository` canonical."""
+    """The resource that a path names. `name` is as the client wrote it, `repository` canonical."""
 
     resource: Resource
     name: str = ""
@@ -63,12 +63,12 @@ class Target:
 
 
 def canonical(name: str) -> str:
-    """`busybox` stands for `library/busybox`."""
+    """Return a repository's full name: `busybox` becomes `library/busybox`."""
     return name if "/" in name else f"{OFFICIAL}/{name}"
 
 
 def split(repository: str) -> tuple[str, str]:
-    """Namespace and the name in it."""
+    """Split a repository's name into its namespace and the rest."""
     namespace, _, name = canonical(repository).partition("/")
     return namespace, name
 
@@ -93,7 +93,7 @@ def is_digest(text: str) -> bool:
 
 
 def check_digest(text: str) -> str:
-    """sha256 or sha512. Raises DigestInvalid."""
+    """Return the text if it is a sha256 or sha512 digest. Raises DigestInvalid."""
     algorithm, _, encoded = text.partition(":")
     length = _DIGEST_LENGTHS.get(algorithm)
     if length is None or len(encoded) != length or not _HEX.fullmatch(encoded):
@@ -119,7 +119,7 @@ def digest_of(payload: bytes, algorithm: str = "sha256") -> str:
 
 
 def parse_path(path: str) -> Target:
-    """`path` is decoded and begins with /v2. Raises PageUnknown or NameInvalid."""
+    """Parse a decoded path that begins with /v2. Raises PageUnknown, NameInvalid."""
     rest = path.removeprefix("/v2").removeprefix("/")
     if not rest:
         return Target(Resource.BASE)

@@ -21,7 +21,7 @@ FLUSH_EVERY_S = 5.0
 
 
 class PullCounts:
-    """`count` is called on the event loop; `flush` by the hub, at intervals and at its end."""
+    """Gathers pulls on the event loop; the hub calls `flush` at intervals and at its end."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -30,7 +30,7 @@ class PullCounts:
         self._tags: dict[tuple[int, str], int] = {}  # also digests: whoever runs an image has those
 
     def count(self, repository_id: int, reference: str) -> None:
-        """By tag or digest."""
+        """Count a pull of a tag or digest."""
         self._pulls[repository_id] += 1
         self._tags[repository_id, reference] = time.time_ns()
         asker = current()
@@ -38,6 +38,7 @@ class PullCounts:
         self._askers[key] = self._askers.get(key, 0) + 1
 
     async def flush(self) -> None:
+        """Write the gathered counts and times, and log pulls of private repositories."""
         if not self._pulls:
             return
         pulls, self._pulls = self._pulls, Counter()

@@ -32,7 +32,9 @@ Staged = tuple[int, float]  # bytes, seconds since the last of them
 
 @dataclass(slots=True)
 class Room:
-    """One namespace's, for as long as something of it is staged. Belongs to the event loop."""
+    """One namespace's quota with the bytes that its uploads have staged. Belongs to the event
+    loop.
+    """
 
     name: str
     quota: int
@@ -42,18 +44,18 @@ class Room:
     broken_off: set[str] = field(default_factory=set)
 
     def check(self, more: int) -> None:
-        """Raises StorageFull."""
+        """Raise StorageFull unless `more` bytes fit."""
         taken = self.used + sum(self.staged.values())
         if taken + more > self.quota:
             raise StorageFull(self.name, taken, self.quota)
 
     def take(self, upload: str, size: int) -> None:
-        """The upload grows. Raises StorageFull, and then it hasn't."""
+        """Count `size` more bytes of an upload. Raises StorageFull, and then counts none."""
         self.check(size)
         self.staged[upload] = self.staged.get(upload, 0) + size
 
     def give_way(self) -> list[str]:
-        """Uploads whose clients went away: they count no more, and the caller removes them."""
+        """Stop counting abandoned uploads and return their ids; the caller removes them."""
         found = [each for each in self.broken_off if each not in self.active]
         self.broken_off.clear()
         for each in found:
@@ -61,13 +63,13 @@ class Room:
         return found
 
     def end(self, upload: str, *, is_kept: bool) -> None:
-        """It is staged no more: kept as a blob, or gone."""
+        """Stop counting an upload as staged: it has become a blob (`is_kept`), or was removed."""
         size = self.staged.pop(upload, 0)
         self.used += size if is_kept else 0  # the next request reads it anew
 
 
 class Quotas:
-    """`staging` is where uploads are, by their id."""
+    """Tracks the quotas of namespaces; `staging` has each upload's file, named by its id."""
 
     def __init__(self, *, database: Database, staging: Path, plan: Plan) -> None:
         self._database = database
@@ -76,7 +78,7 @@ class Quotas:
         self._rooms: dict[str, Room] = {}
 
     async def open(self, repository: str) -> Room | None:
-        """The room of a repository's namespace as it is now; None: there is no quota."""
+        """Return the present use of the repository's namespace; None if it has no quota."""
         name, found = await self._database.read(
             lambda connection: self._look(connection, repository)
         )
@@ -109,14 +111,14 @@ class Quotas:
             .join(namespaces, namespaces.c.id == repositories.c.namespace_id)
             .where(namespaces.c.name == name)
         )
-        sizes = {each: _staged(self._staging / each) for each in listed.scalars()}
+        sizes = {each: _measure_staged(self._staging / each) for each in listed.scalars()}
         return name, (quota, used_bytes(connection, name), sizes)
 
     def is_set(self, connection: Connection, repository: str) -> bool:
         return quota_of(connection, name_owner(connection, repository), self._plan) is not None
 
     async def end_push(self, repository: str, *, disk_is_short: bool = False) -> None:
-        """It was refused or broken off: blobs that it had brought wait for gc, uncounted."""
+        """Release the blobs of a refused or broken-off push, under a quota or on a short disk."""
 
         def run(connection: Connection) -> None:
             found = find_id(connection, repository)
@@ -126,13 +128,13 @@ class Quotas:
         await self._database.write(run)
 
     def checked(self, repository: str) -> Callable[[Connection], None]:
-        """For the end of a transaction that adds to the repository. Raises StorageFull."""
+        """Return a check for the end of a transaction that adds content; it raises StorageFull."""
         return lambda connection: check_storage(
             connection, name_owner(connection, repository), self._plan
         )
 
 
-def _staged(path: Path) -> Staged:
+def _measure_staged(path: Path) -> Staged:
     try:
         found = path.stat()
     except FileNotFoundError:

@@ -15,25 +15,25 @@ from sampan.hub.v2.session import READ_BYTES, Session
 
 
 class Pieces(Protocol):
-    """Called from worker threads. Raise Unavailable."""
+    """Stores the pieces of shared uploads. Methods block and raise Unavailable."""
 
     def put_piece(self, upload: str, start: int, staged: Path) -> None:
-        """The file's bytes from `start` on."""
+        """Store the file's bytes from `start` on."""
         ...
 
     def list_pieces(self, upload: str) -> Sequence[tuple[int, int]]:
-        """Start and end (exclusive) of each."""
+        """Return start and end (exclusive) of each piece."""
         ...
 
     def open_piece(self, upload: str, start: int) -> AbstractContextManager[BinaryIO]: ...
 
     def remove_pieces(self, upload: str) -> None:
-        """Idempotent."""
+        """Remove all pieces of the upload, if there are any."""
         ...
 
 
 def share(session: Session, owner: object, pieces: Pieces) -> None:
-    """What the request of `owner` brought, for other hubs. Blocks."""
+    """Store the bytes that the request `owner` brought, for other hubs. Blocks."""
     size = session.size
     if session.is_listed and session.is_owned(owner) and size > session.shared:
         pieces.put_piece(session.id, session.shared, session.path)
@@ -41,7 +41,7 @@ def share(session: Session, owner: object, pieces: Pieces) -> None:
 
 
 def catch_up(session: Session, pieces: Pieces) -> None:
-    """Fetch what others have received. Blocks. Nothing to do while a request here is at it."""
+    """Fetch the bytes that other hubs received, unless a request here is appending. Blocks."""
     if not session.is_idle:
         return
     found = join(pieces.list_pieces(session.id))
@@ -63,7 +63,7 @@ def catch_up(session: Session, pieces: Pieces) -> None:
 
 
 def join(found: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Those that follow each other from the beginning: requests may have been repeated."""
+    """Return the pieces that follow each other from byte 0; repeated requests may overlap."""
     joined: list[tuple[int, int]] = []
     reached = 0
     for start, end in sorted(found):

@@ -1,10 +1,9 @@
-"""What removals set free under a quota: it counts no more at once, and is collected later.
+"""Release removed content under a quota: it stops counting at once, and is collected later.
 
-A manifest that nothing keeps any more, and the links to the blobs that it needed, are marked
-`is_released`. They stay where they are for the length of a lease, so that pulls and pushes under
-way end well, and gc takes them then, whatever age it leaves to other untagged manifests. A push
-that relies on one takes the mark away in the same transaction (`touched_ns` is renewed there): it
-counts again, and is checked against the quota.
+A manifest that nothing keeps, and the links to its blobs, are marked `is_released`. They stay for
+the length of a lease, so that pulls and pushes under way succeed; then gc takes them, whatever age
+it allows other untagged manifests. A push that relies on one removes the mark in the same
+transaction: the content counts again, and is checked against the quota.
 
 Without a quota nothing is marked: removed tags leave their manifests for `untagged_age_s`.
 """
@@ -27,27 +26,29 @@ IN_ONE_QUERY = 1000  # parameters
 
 
 def release(connection: Connection, repository_id: int, digests: Sequence[str]) -> None:
-    """These manifests have lost a tag: those that nothing else keeps are let go."""
-    let_go(connection, repository_id, _unkept(connection, repository_id, digests))
+    """Release those of the manifests that nothing keeps, after they have lost a tag."""
+    let_go(connection, repository_id, _list_unkept(connection, repository_id, digests))
 
 
 def list_untagged(connection: Connection, repository_id: int) -> list[str]:
-    """Images that only their digest leads to: their tags were moved, or they never had one."""
+    """Return the digests of counted manifests that no tag, index or subject keeps."""
     mine = (manifests.c.repository_id == repository_id) & ~manifests.c.is_released
     return list(connection.scalars(select(manifests.c.digest).where(mine, is_unkept())))
 
 
 def let_go(connection: Connection, repository_id: int, digests: Sequence[str]) -> None:
-    """These manifests count no more, nor does what only they kept: images, signatures, blobs."""
+    """Release the manifests with the images, signatures and blobs that only they kept."""
     waiting = list(digests)
     while waiting:
         some, waiting = waiting[:IN_ONE_QUERY], waiting[IN_ONE_QUERY:]
         _mark(connection, repository_id, some)
-        waiting += _unkept(connection, repository_id, _kept_by(connection, repository_id, some))
+        waiting += _list_unkept(
+            connection, repository_id, _list_kept_by(connection, repository_id, some)
+        )
 
 
 def release_unneeded(connection: Connection, repository_id: int) -> None:
-    """Of a push that ended early: blobs that no manifest of the repository needs."""
+    """Release the repository's blobs that none of its manifests refers to."""
 
     connection.execute(
         update(repository_blobs)
@@ -66,7 +67,7 @@ def is_referenced() -> Exists:
 
 
 def is_counted() -> ColumnElement[bool]:
-    """A condition on `repository_blobs`. A blob may have been let go with one of its manifests."""
+    """Return a condition on `repository_blobs`: not released, or needed by a counted manifest."""
     needed = is_referenced().where(
         manifests.c.repository_id == manifest_references.c.repository_id,
         manifests.c.digest == manifest_references.c.manifest_digest,
@@ -86,13 +87,13 @@ def _mark(connection: Connection, repository_id: int, digests: Sequence[str]) ->
         update(repository_blobs)
         .where(
             repository_blobs.c.repository_id == repository_id,
-            repository_blobs.c.digest.in_(_targets(repository_id, digests, BLOB)),
+            repository_blobs.c.digest.in_(_select_targets(repository_id, digests, BLOB)),
         )
         .values(**values)
     )
 
 
-def _targets(repository_id: int, digests: Sequence[str], kind: str) -> Select[tuple[str]]:
+def _select_targets(repository_id: int, digests: Sequence[str], kind: str) -> Select[tuple[str]]:
     return select(manifest_references.c.target_digest).where(
         manifest_references.c.repository_id == repository_id,
         manifest_references.c.manifest_digest.in_(digests),
@@ -100,16 +101,16 @@ def _targets(repository_id: int, digests: Sequence[str], kind: str) -> Select[tu
     )
 
 
-def _kept_by(connection: Connection, repository_id: int, digests: Sequence[str]) -> list[str]:
-    """What these contain, and what is attached to them."""
+def _list_kept_by(connection: Connection, repository_id: int, digests: Sequence[str]) -> list[str]:
+    """Return the manifests that these contain or that are attached to them."""
     attached = select(manifests.c.digest).where(
         manifests.c.repository_id == repository_id, manifests.c.subject_digest.in_(digests)
     )
-    contained = _targets(repository_id, digests, MANIFEST)
+    contained = _select_targets(repository_id, digests, MANIFEST)
     return [row.target_digest for row in connection.execute(contained.union(attached))]
 
 
-def _unkept(connection: Connection, repository_id: int, digests: Sequence[str]) -> list[str]:
+def _list_unkept(connection: Connection, repository_id: int, digests: Sequence[str]) -> list[str]:
     found: list[str] = []
     for start in range(0, len(digests), IN_ONE_QUERY):
         wanted = manifests.c.digest.in_(digests[start : start + IN_ONE_QUERY])
@@ -121,7 +122,7 @@ def _unkept(connection: Connection, repository_id: int, digests: Sequence[str]) 
 
 
 def is_unkept() -> ColumnElement[bool]:
-    """A condition on `manifests`: no tag, no index and no subject keeps it."""
+    """Return a condition on `manifests`: no tag, no index and no subject keeps it."""
     tagged = exists().where(
         tags.c.repository_id == manifests.c.repository_id, tags.c.digest == manifests.c.digest
     )

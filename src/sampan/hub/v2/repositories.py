@@ -41,7 +41,7 @@ class Link:
 
 
 def insert_or_ignore(connection: Connection) -> "type[sqlite.Insert | postgresql.Insert]":
-    """The dialect's INSERT that has ON CONFLICT."""
+    """Return the database's own INSERT class, which has ON CONFLICT."""
     if connection.dialect.name == "sqlite":
         return sqlite.Insert
     from sqlalchemy.dialects import postgresql  # a twentieth of the start: loaded with its driver
@@ -50,13 +50,13 @@ def insert_or_ignore(connection: Connection) -> "type[sqlite.Insert | postgresql
 
 
 def path_of() -> Select[tuple[str]]:
-    """SELECT of canonical names, to be filtered and ordered by the caller."""
+    """Select the canonical names of all visible repositories, as the column `path`."""
     path = (namespaces.c.name + "/" + repositories.c.name).label("path")
     return select(path).join_from(repositories, namespaces).where(~repositories.c.is_pending)
 
 
 def find_id(connection: Connection, repository: str) -> int | None:
-    """Also by a name that it had before."""
+    """Return the id of the repository with this present or former name."""
     namespace, name = split(repository)
     found = connection.execute(
         select(repositories.c.id)
@@ -67,7 +67,7 @@ def find_id(connection: Connection, repository: str) -> int | None:
 
 
 def find_renamed(connection: Connection, namespace: str, name: str) -> int | None:
-    """The id of the repository that had this name."""
+    """Return the id of the repository that had this name before."""
     return connection.execute(
         select(former_names.c.repository_id)
         .join(namespaces, namespaces.c.id == former_names.c.namespace_id)
@@ -76,7 +76,7 @@ def find_renamed(connection: Connection, namespace: str, name: str) -> int | Non
 
 
 def name_owner(connection: Connection, repository: str) -> str:
-    """Return the namespace that a repository is in, or would be: not always its old name's."""
+    """Return the namespace that a repository is in, even if it is asked for by a former name."""
     query = select(namespaces.c.name).join(repositories)
     found = connection.execute(query.where(repositories.c.id == find_id(connection, repository)))
     return found.scalar_one_or_none() or split(repository)[0]
@@ -91,15 +91,15 @@ def get_id(connection: Connection, repository: str) -> int:
 
 
 def is_known(connection: Connection, repository: str) -> bool:
-    """Whether there is one that people see."""
+    """Return whether the repository exists and has had a manifest, or was created by hand."""
     wanted = repositories.c.id == find_id(connection, repository)
     return connection.execute(path_of().where(wanted)).first() is not None
 
 
 def ensure(connection: Connection, repository: str, *, is_private: bool) -> int:
-    """The id; makes the repository, and in a hub without accounts its namespace.
+    """Return the repository's id, creating it and its namespace if they are missing.
 
-    A new one is pending: its first manifest shows it (manifests.put), else gc takes it.
+    A new one is pending: its first manifest makes it visible (manifests.put), else gc removes it.
     """
     found = find_id(connection, repository)
     if found is not None:
@@ -133,7 +133,7 @@ def ensure_namespace(connection: Connection, name: str) -> int:
 
 
 def find_link(connection: Connection, repository: str, digest: str) -> Link | None:
-    """For reading: only what is wholly there."""
+    """Return the repository's link to a blob, if the blob is complete."""
     row = connection.execute(
         select(blobs.c.size, repository_blobs.c.touched_ns, repository_blobs.c.is_released)
         .join_from(repository_blobs, blobs)
@@ -147,7 +147,7 @@ def find_link(connection: Connection, repository: str, digest: str) -> Link | No
 
 
 def touch_link(connection: Connection, repository_id: int, digest: str) -> bool:
-    """Renew the lease of a blob in this repository. False if it isn't in it."""
+    """Renew the lease of a blob in this repository; return False if it isn't linked."""
     return (
         connection.execute(
             update(repository_blobs)
@@ -162,7 +162,7 @@ def touch_link(connection: Connection, repository_id: int, digest: str) -> bool:
 
 
 def touch_blob(connection: Connection, digest: str) -> bool:
-    """Renew the lease of a blob that is there. False if it isn't, or is being removed."""
+    """Renew a blob's lease; return False if it is missing or being removed."""
     return (
         connection.execute(
             update(blobs)

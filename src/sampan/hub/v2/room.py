@@ -20,7 +20,7 @@ SHORT_S = 3600.0
 
 
 class DiskFull(RegistryFailure):
-    """Of the 4xx, since clients show no text of others, and try again."""
+    """A push doesn't fit on the disk. A 403, since clients hide the text of a 5xx and retry."""
 
     code, status = "DENIED", 403
 
@@ -29,7 +29,7 @@ class DiskFull(RegistryFailure):
 
 
 def has_room(folder: Path | int, more: int) -> bool:
-    """Whether `more` bytes fit in beside the reserve. `folder` may be an open file."""
+    """Return whether `more` bytes fit beside the reserve. `folder` may be an open file."""
     disk = os.statvfs(folder)
     return disk.f_bavail * disk.f_frsize >= more + RESERVE_BYTES
 
@@ -39,19 +39,19 @@ def is_full(error: BaseException) -> bool:
 
 
 class DiskRoom:
-    """Thread-safe: holds one time."""
+    """Refuses pushes on a full disk, and remembers when it last did. Thread-safe."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._refused_s = -SHORT_S
 
     def check(self, more: int) -> None:
-        """Raises DiskFull."""
+        """Raise DiskFull unless `more` bytes fit."""
         if not has_room(self._folder, more):
             raise self.refuse()
 
     def refuse(self) -> DiskFull:
-        """To be raised: a push didn't fit in."""
+        """Note that the disk is short, and return the error to raise."""
         self._refused_s = time.monotonic()
         return DiskFull()
 

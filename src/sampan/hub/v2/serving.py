@@ -26,7 +26,7 @@ _LONGEST_NUMBER = 19
 
 
 def parse_range(header: str, size: int) -> tuple[int, int] | None:
-    """Start and end (exclusive) of the bytes asked for; None for all. Raises RangeInvalid."""
+    """Return start and end (exclusive) of a Range header; None for all. Raises RangeInvalid."""
     match = _RANGE.fullmatch(header.strip())
     if match is None or not any(match.groups()):
         return None
@@ -45,7 +45,7 @@ def parse_range(header: str, size: int) -> tuple[int, int] | None:
 
 
 def is_known(request: web.Request, digest: str) -> bool:
-    """Whether the client has what it asks for already (If-None-Match)."""
+    """Return whether If-None-Match says that the client has this content already."""
     given = request.headers.get("If-None-Match", "")
     tags = {tag.strip().removeprefix("W/") for tag in given.split(",")}
     return bool(tags & {"*", f'"{digest}"'})
@@ -58,7 +58,7 @@ def not_modified(digest: str) -> web.Response:
 
 
 def _redirect(digest: str, address: str) -> web.Response:
-    """Not to be kept: the address ends."""
+    """Redirect to a signed address; it expires, so the answer mustn't be cached."""
     headers = {"Location": address, "Docker-Content-Digest": digest, "Cache-Control": "no-store"}
     return web.Response(status=307, headers={**API_VERSION, **headers})
 
@@ -80,7 +80,7 @@ class BlobSender:
             address = await self._workers.run(self._storage.sign_address, digest)
             if address:
                 return _redirect(digest, address)
-        wanted = self._range(request, digest, size)
+        wanted = self._read_range(request, digest, size)
         start, end = wanted or (0, size)
         response = web.StreamResponse(status=206 if wanted else 200, headers=API_VERSION)
         response.headers.update(
@@ -118,7 +118,7 @@ class BlobSender:
             await self._workers.run(opened.__exit__, None, None, None)
         return response
 
-    def _range(self, request: web.Request, digest: str, size: int) -> tuple[int, int] | None:
+    def _read_range(self, request: web.Request, digest: str, size: int) -> tuple[int, int] | None:
         header = request.headers.get("Range")
         condition = request.headers.get("If-Range", f'"{digest}"')
         if header is None or request.method == "HEAD" or condition != f'"{digest}"':

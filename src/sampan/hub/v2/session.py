@@ -1,9 +1,8 @@
-"""One upload's bytes in the staging folder, and who appends to them.
+"""One upload's file in the staging folder, and the request that appends to it.
 
-The digest is computed while bytes arrive, in worker threads. A session met again after a restart
-is read once more when it is finished: the state of a hash can't be kept. One request at a time
-appends to a session; a new one takes it over from one whose client may be gone, and the bytes that
-arrived until then count.
+The digest is computed while bytes arrive, in worker threads. After a restart the file is read once
+more when it is finished, since the state of a hash can't be stored. One request at a time appends;
+a new one takes over from one whose client may be gone, and keeps the bytes so far.
 """
 
 import errno
@@ -24,7 +23,7 @@ DEFAULT_ALGORITHM = "sha256"
 
 
 class Session:
-    """One upload's bytes. Methods block, except those that say otherwise; safe for threads."""
+    """One upload. Thread-safe; its methods block."""
 
     def __init__(
         self, identifier: str, repository_id: int, path: Path, *, is_listed: bool = True
@@ -44,7 +43,7 @@ class Session:
         self.shared = 0  # so much of it other hubs can fetch: see relay.py
 
     def take(self) -> object:
-        """Become the one who appends; returns the token for it. Doesn't block long.
+        """Make the caller the one who appends, and return its token for the other methods.
 
         Raises UploadInvalid between `check` and `reopen`.
         """
@@ -55,7 +54,9 @@ class Session:
             return self._owner
 
     def append(self, owner: object, piece: bytes) -> None:
-        """Raises UploadInvalid once somebody else has taken the session over, or UploadUnknown."""
+        """Write and hash a piece. Raises UploadInvalid once another request has taken over,
+        UploadUnknown, OSError.
+        """
         with self._lock:
             self._check_owner(owner)
             if self._descriptor is None:
@@ -77,7 +78,7 @@ class Session:
                 self._hashed = self.size
 
     def release(self, owner: object) -> None:
-        """Close the file, unless somebody else appends by now."""
+        """Stop appending and close the file, unless another request has taken over."""
         with self._lock:
             if self._owner is owner:
                 self._owner = None
@@ -87,7 +88,7 @@ class Session:
         return self._owner is owner
 
     def shorten(self, owner: object, size: int) -> None:
-        """Forget what comes after. Raises UploadInvalid, UploadUnknown."""
+        """Cut the upload down to `size` bytes. Raises UploadInvalid, UploadUnknown."""
         with self._lock:
             self._check_owner(owner)
             if size < self.size:
@@ -96,13 +97,13 @@ class Session:
 
     @property
     def is_idle(self) -> bool:
-        """Nobody appends: the session may be forgotten, and be met again by its file."""
+        """True if no request uses the session, so that it may be dropped from memory."""
         return self._owner is None and not self._is_checked
 
     def check(self, owner: object, digest: str) -> None:
-        """Raises DigestInvalid if the bytes aren't those of `digest`; ends the appending.
+        """End the appending and verify the digest. Raises DigestInvalid.
 
-        Raises UploadUnknown where they have gone: a blob already, of which the record failed.
+        Raises UploadUnknown if the file has become a blob already, whose record then failed.
         """
         with self._lock:
             self._check_owner(owner)
@@ -115,13 +116,13 @@ class Session:
             algorithm = algorithm_of(digest)
             found = self._hash if algorithm == DEFAULT_ALGORITHM else None
             if found is None or self._hashed != self.size:
-                found = _hash_of(self.path, algorithm)
+                found = _hash_file(self.path, algorithm)
             if f"{algorithm}:{found.hexdigest()}" != digest:
                 raise DigestInvalid(digest, "content does not match digest")
             self._is_checked = True
 
     def reopen(self) -> None:
-        """It didn't become a blob: requests may go on with it."""
+        """Let requests append again, after a checked upload has failed to become a blob."""
         with self._lock:
             self._is_checked = False
 
@@ -132,7 +133,7 @@ class Session:
             raise UploadInvalid("another request goes on with this upload")
 
     def remove(self) -> None:
-        """With its bytes; a request that is at it then hears that there is no such upload."""
+        """Delete the file; a request that still appends gets UploadUnknown."""
         with self._lock:
             self._is_removed = True
             self._owner = None
@@ -146,12 +147,12 @@ class Session:
 
 
 def _check_room(descriptor: int, more: int) -> None:
-    """Raises OSError. Uploads leave room for the database: without any nothing can be deleted."""
+    """Raise OSError (ENOSPC) unless `more` bytes leave the disk's reserve untouched."""
     if not has_room(descriptor, more):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-def _hash_of(path: Path, algorithm: str) -> "_Hash":
+def _hash_file(path: Path, algorithm: str) -> "_Hash":
     found = hasher(algorithm)
     buffer = bytearray(READ_BYTES)
     with path.open("rb", buffering=0) as file:

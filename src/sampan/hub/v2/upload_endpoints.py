@@ -47,14 +47,14 @@ async def start(call: Call) -> web.StreamResponse:
     if call.query("mount") and (mounted := await _mount(call)):
         return mounted
     if digest := call.query("digest"):
-        return await _whole(call, check_digest(digest))
+        return await _upload_whole(call, check_digest(digest))
     if room := await call.parts.quotas.open(call.target.repository):
-        await _fit(call, partial(room.check, 1), room)
-    session = await call.parts.uploads.start(_ensure(call))
-    return web.Response(status=202, headers=_standing(call, session))
+        await _claim_quota(call, partial(room.check, 1), room)
+    session = await call.parts.uploads.start(_make_ensure(call))
+    return web.Response(status=202, headers=_describe_progress(call, session))
 
 
-def _ensure(call: Call) -> "repositories.Ensure":
+def _make_ensure(call: Call) -> "repositories.Ensure":
     def ensure(connection: Connection) -> int:
         return repositories.ensure(
             connection, call.target.repository, is_private=call.parts.private_by_default
@@ -64,7 +64,7 @@ def _ensure(call: Call) -> "repositories.Ensure":
 
 
 async def _mount(call: Call) -> web.Response | None:
-    """None when the client has to upload: nothing is said about why."""
+    """Mount a blob from another repository; return None, for any reason, if it must be uploaded."""
     digest = check_digest(call.query("mount"))
     try:
         source = canonical(check_name(call.query("from") or call.target.name))
@@ -72,64 +72,65 @@ async def _mount(call: Call) -> web.Response | None:
     except (Unauthenticated, Denied, NotFound, NameInvalid):
         return None
     checked = call.parts.quotas.checked(call.target.repository)
-    if not await call.parts.blobs.mount(_ensure(call), digest, source, checked):
+    if not await call.parts.blobs.mount(_make_ensure(call), digest, source, checked):
         return None
-    return _created(call, digest)
+    return _answer_created(call, digest)
 
 
-async def _whole(call: Call, digest: str) -> web.Response:
+async def _upload_whole(call: Call, digest: str) -> web.Response:
+    """Store a blob that comes in one request."""
     parts = call.parts
-    session = await parts.uploads.start_unlisted(_ensure(call))
+    session = await parts.uploads.start_unlisted(_make_ensure(call))
     try:
         await _finish(call, session, digest)
     except BaseException:
         await parts.workers.run(session.remove)
         raise
-    return _created(call, digest)
+    return _answer_created(call, digest)
 
 
 async def append(call: Call) -> web.StreamResponse:
     await call.require("push")
-    session = await _session(call)
+    session = await _get_session(call)
     uploads = call.parts.uploads
-    async with _ending(call, session), _room(call, session) as room:
+    async with _cancel_if_fatal(call, session), _room(call, session) as room:
         owner = session.take()
         try:
             _check_order(call, session)
             await uploads.receive(session, owner, call.request.content, room.take)
         finally:
             await uploads.release(session, owner)
-        await _session(call)  # its repository may have been removed meanwhile
-    return web.Response(status=202, headers=_standing(call, session))
+        await _get_session(call)  # its repository may have been removed meanwhile
+    return web.Response(status=202, headers=_describe_progress(call, session))
 
 
 async def status(call: Call) -> web.StreamResponse:
     await call.require("push")
-    return web.Response(status=204, headers=_standing(call, await _session(call)))
+    return web.Response(status=204, headers=_describe_progress(call, await _get_session(call)))
 
 
 async def cancel(call: Call) -> web.StreamResponse:
     await call.require("push")
-    await call.parts.uploads.cancel(await _session(call))
+    await call.parts.uploads.cancel(await _get_session(call))
     return web.Response(status=204, headers=API_VERSION)
 
 
 async def finish(call: Call) -> web.StreamResponse:
     await call.require("push")
-    session = await _session(call)
+    session = await _get_session(call)
     digest = call.query("digest")
     if not digest:
         raise DigestInvalid("", "digest parameter missing")
     check_digest(digest)
-    async with _ending(call, session):
+    async with _cancel_if_fatal(call, session):
         await _finish(call, session, digest, listed=True)
     await call.parts.uploads.end(session.id)
-    return _created(call, digest)
+    return _answer_created(call, digest)
 
 
 @asynccontextmanager
-async def _ending(call: Call, session: Session) -> AsyncIterator[None]:
-    """What can't become a blob any more leaves nothing behind."""
+async def _cancel_if_fatal(call: Call, session: Session) -> AsyncIterator[None]:
+    """Cancel the upload after an error that no further bytes can mend."""
     try:
         yield
     except _FATAL:
@@ -137,8 +138,8 @@ async def _ending(call: Call, session: Session) -> AsyncIterator[None]:
         raise
 
 
-class _Taking:
-    """One request's bytes, counted where their namespace has a quota."""
+class _QuotaCounter:
+    """Counts one request's bytes against its namespace's quota, if there is one."""
 
     def __init__(self, call: Call, room: Room | None, session: Session) -> None:
         self._call = call
@@ -148,15 +149,15 @@ class _Taking:
     async def take(self, size: int) -> None:
         """Raises StorageFull."""
         if self._room is not None:
-            await _fit(self._call, partial(self._room.take, self._id, size), self._room)
+            await _claim_quota(self._call, partial(self._room.take, self._id, size), self._room)
 
     def end(self, *, is_kept: bool) -> None:
         if self._room is not None:
             self._room.end(self._id, is_kept=is_kept)
 
 
-async def _fit(call: Call, claim: Callable[[], None], room: Room) -> None:
-    """Raises what `claim` does, StorageFull, when no abandoned upload gives way."""
+async def _claim_quota(call: Call, claim: Callable[[], None], room: Room) -> None:
+    """Call `claim`; if the quota is full, remove abandoned uploads and try once more."""
     try:
         claim()
     except StorageFull:
@@ -168,19 +169,19 @@ async def _fit(call: Call, claim: Callable[[], None], room: Room) -> None:
 
 
 @asynccontextmanager
-async def _room(call: Call, session: Session) -> AsyncIterator[_Taking]:
-    """Raises StorageFull before anything is read, where the length says enough."""
+async def _room(call: Call, session: Session) -> AsyncIterator[_QuotaCounter]:
+    """Count the request's bytes against the quota; refuse at once if its length can't fit."""
     room = await call.parts.quotas.open(call.target.repository)
-    taking = _Taking(call, room, session)
+    counter = _QuotaCounter(call, room, session)
     if room is None:
-        yield taking
+        yield counter
         return
     room.active.add(session.id)
     try:
-        await _fit(call, partial(room.check, call.request.content_length or 0), room)
-        yield taking
+        await _claim_quota(call, partial(room.check, call.request.content_length or 0), room)
+        yield counter
     except _FATAL:
-        taking.end(is_kept=False)
+        counter.end(is_kept=False)
         raise
     except ConnectionError:
         room.broken_off.add(session.id)
@@ -190,6 +191,7 @@ async def _room(call: Call, session: Session) -> AsyncIterator[_Taking]:
 
 
 async def _finish(call: Call, session: Session, digest: str, *, listed: bool = False) -> None:
+    """Append the request's body, verify the digest, and commit the blob."""
     uploads = call.parts.uploads
     async with _room(call, session) as room:
         owner = session.take()
@@ -217,12 +219,12 @@ async def _finish(call: Call, session: Session, digest: str, *, listed: bool = F
         room.end(is_kept=True)
 
 
-async def _session(call: Call) -> Session:
+async def _get_session(call: Call) -> Session:
     return await call.parts.uploads.get(call.target.repository, call.target.item)
 
 
 def _check_order(call: Call, session: Session) -> None:
-    """A chunk says where it belongs; one without Content-Range belongs at the end."""
+    """Refuse a chunk whose Content-Range doesn't continue the upload."""
     header = call.request.headers.get("Content-Range")
     if header is None:
         return
@@ -231,13 +233,13 @@ def _check_order(call: Call, session: Session) -> None:
         raise UploadInvalid("invalid Content-Range", range=header)
     start, end = int(match[1]), int(match[2])
     if start != session.size:
-        raise RangeInvalid("chunk is out of order", _standing(call, session))
+        raise RangeInvalid("chunk is out of order", _describe_progress(call, session))
     length = call.request.content_length
     if length is not None and end - start + 1 != length:
         raise SizeInvalid("Content-Range and Content-Length differ", range=header)
 
 
-def _standing(call: Call, session: Session) -> dict[str, str]:
+def _describe_progress(call: Call, session: Session) -> dict[str, str]:
     return {
         **API_VERSION,
         "Location": call.path("blobs", "uploads", session.id),
@@ -246,7 +248,7 @@ def _standing(call: Call, session: Session) -> dict[str, str]:
     }
 
 
-def _created(call: Call, digest: str) -> web.Response:
+def _answer_created(call: Call, digest: str) -> web.Response:
     headers = {
         **API_VERSION,
         "Location": call.path("blobs", digest),

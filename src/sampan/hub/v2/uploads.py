@@ -33,7 +33,7 @@ Take = Callable[[int], Awaitable[None]]
 
 
 class Uploads:
-    """All sessions of the hub."""
+    """All upload sessions of the hub; `pieces` is for hubs that share their uploads."""
 
     def __init__(
         self,
@@ -43,7 +43,6 @@ class Uploads:
         workers: Workers,
         pieces: Pieces | None = None,
     ) -> None:
-        """`pieces`: for hubs that share their uploads."""
         self._pieces = pieces
         self._database = database
         self._staging = staging
@@ -77,13 +76,15 @@ class Uploads:
         return session
 
     async def start_unlisted(self, ensure: Callable[[Connection], int]) -> Session:
-        """A session for one request: no other can go on with it, so no row is needed."""
+        """Open a session for one request: no other can continue it, so it needs no row."""
         repository_id = await self._database.write(ensure)
         identifier = secrets.token_hex(16)
         return Session(identifier, repository_id, self._staging / identifier, is_listed=False)
 
     async def get(self, repository: str, identifier: str) -> Session:
-        """Raises UploadUnknown."""
+        """Return an upload's session, with the bytes that other hubs received. Raises
+        UploadUnknown.
+        """
 
         def run(connection: Connection) -> int | None:
             return connection.execute(
@@ -119,7 +120,7 @@ class Uploads:
         await self._workers.run(session.check, owner, digest)
 
     async def release(self, session: Session, owner: object) -> None:
-        """The request is over; what it brought other hubs can go on with."""
+        """End a request's appending, and share its bytes with the other hubs."""
         try:
             if self._pieces is not None:
                 await self._workers.run(share, session, owner, self._pieces)
@@ -127,7 +128,7 @@ class Uploads:
             await self._workers.run(session.release, owner)
 
     async def cancel(self, session: Session) -> None:
-        """Forget the session and its bytes."""
+        """Delete an upload with its bytes."""
 
         def run(connection: Connection) -> None:
             connection.execute(delete(uploads).where(uploads.c.id == session.id))
@@ -137,13 +138,13 @@ class Uploads:
         await self._workers.run(session.remove)
 
     async def expire(self, identifiers: Sequence[str]) -> None:
-        """Forget sessions that nobody goes on with."""
+        """Delete abandoned uploads with their bytes."""
         gone = delete(uploads).where(uploads.c.id.in_(identifiers))
         await self._database.write(lambda connection: connection.execute(gone))
         await self.drop(identifiers)
 
     async def drop(self, identifiers: Sequence[str]) -> None:
-        """The bytes of uploads whose repository was removed, and with it their rows."""
+        """Remove the bytes of uploads whose rows are deleted already."""
         for identifier in identifiers:
             session = self._sessions.pop(identifier, None)
             session = session or Session(identifier, 0, self._staging / identifier)
@@ -151,7 +152,7 @@ class Uploads:
             await self._workers.run(session.remove)
 
     async def end(self, identifier: str) -> None:
-        """The session has become a blob, or is gone."""
+        """Forget a finished or deleted upload's session, and remove its pieces from the bucket."""
         self._sessions.pop(identifier, None)
         if self._pieces is not None:
             try:

@@ -63,7 +63,7 @@ _STEPS = (
 
 
 class Pages:
-    """Thread-safe after construction."""
+    """Renders templates and Markdown. Thread-safe after construction."""
 
     def __init__(self) -> None:
         self._markdown = MarkdownIt("commonmark", {"html": False}).enable(
@@ -86,16 +86,17 @@ class Pages:
             "page": repository_path,
         }
         self._environment.globals |= {
-            "style_version": _style_version(),
+            "style_version": _hash_style(),
             "query_with": query_with,
         }
 
     def render(self, template: str, values: Mapping[str, Any], *, note: str = "") -> str:
-        """`note` is a key of NOTES; others say nothing."""
+        """Render a template, with the message that `note` names in NOTES, if any."""
         found = self._environment.get_template(template)
         return found.render({**values, "note": NOTES.get(note, "")})
 
     def markdown(self, text: str) -> Markup:
+        """Render a stranger's Markdown to safe HTML, without images from elsewhere."""
         tokens = self._markdown.parse(text)
         for token in tokens:
             for child in token.children or ():
@@ -115,20 +116,20 @@ class Pages:
 
 
 def repository_path(repository: Repository, tail: str = "") -> str:
-    """Where a repository's page is; `tail` like "/tags"."""
+    """Return the path of a repository's page, followed by `tail` (like "/tags")."""
     name = quote(repository.name.replace("/", "~"), safe="~")
     return f"/r/{quote(repository.namespace)}/{name}{tail}"
 
 
 def query_with(query: Mapping[str, str], **changes: object) -> str:
-    """The query with some parameters changed; empty ones are left out."""
+    """Return the query string with some parameters changed; empty ones are left out."""
     merged = {**query, **{name: str(value) for name, value in changes.items()}}
     merged.pop("note", None)
     return "?" + urlencode({name: value for name, value in merged.items() if value})
 
 
 def size_text(size: int) -> str:
-    """`12.3 MB`: decimal units, as docker shows sizes."""
+    """Format a size like `12.3 MB`, in decimal units as docker does."""
     amount = float(size)
     for unit in ("B", "kB", "MB", "GB"):
         if amount < 1000:
@@ -138,7 +139,7 @@ def size_text(size: int) -> str:
 
 
 def count_text(count: int) -> str:
-    """`999`, `12.3K`, `4.5M`."""
+    """Format a count like `999`, `12.3K` or `4.5M`."""
     if count < 1000:
         return str(count)
     return f"{count / 1000:.1f}K" if count < 10**6 else f"{count / 10**6:.1f}M"
@@ -169,13 +170,13 @@ def moment(time_ns: int | None) -> str:
 
 
 def static_file(name: str) -> bytes | None:
-    """A file of the package's static folder; None if there is no such."""
+    """Read a file of the package's static folder; None if there is no such file."""
     folder = resources.files("sampan.hub.web") / "static"
     known = {entry.name for entry in folder.iterdir()}
     return (folder / name).read_bytes() if name in known else None
 
 
-def _style_version() -> str:
-    """Changes with the style sheet and the script, which browsers may otherwise keep."""
+def _hash_style() -> str:
+    """Hash the style sheet and the script, so that browsers fetch changed ones."""
     files = (static_file("hub.css") or b"") + (static_file("copy.js") or b"")
     return hashlib.sha256(files).hexdigest()[:10]

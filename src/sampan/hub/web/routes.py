@@ -81,7 +81,11 @@ class _Sent:
 
 
 class Once:
-    """Keeps each visitor's last form. Belongs to the event loop."""
+    """Answers a form that is sent twice within a second (a double click) with the first answer.
+
+    Otherwise the browser would show only the second: that the name is taken, or without a secret
+    that is shown once. A refused form, or one sent after another form, is run again.
+    """
 
     def __init__(self) -> None:
         self._last: dict[str, _Sent] = {}
@@ -112,14 +116,14 @@ class Once:
 
 
 def _copy(response: web.Response) -> web.Response:
-    """One that wasn't sent yet: a response can be sent once."""
+    """Copy a response, since each can be sent only once."""
     found = web.Response(status=response.status, headers=response.headers, body=response.body)
     found.cookies.update(response.cookies)
     return found
 
 
 class Site:
-    """`more` are the views of other parts of the hub (webhooks, builds)."""
+    """Serves all pages; `more` are the routes of webhooks, builds and single sign-on."""
 
     def __init__(self, services: Services, more: tuple[SiteRoute, ...] = ()) -> None:
         self._services = services
@@ -134,7 +138,7 @@ class Site:
         return found
 
     async def not_found(self, request: web.Request) -> web.StreamResponse:
-        return await self._run(_nowhere, request)
+        return await self._run(_refuse_unknown, request)
 
     async def _run(self, view: View, request: web.Request) -> web.StreamResponse:
         visit = await open_visit(request, self._services, self._pages)
@@ -145,25 +149,26 @@ class Site:
         except SignInNeeded:
             note = "" if request.method == "GET" else "sign-in"
             return visit.redirect(
-                f"/login?next={quote(_page_of(request, self._services.path), safe='')}", note=note
+                f"/login?next={quote(_find_return_path(request, self._services.path), safe='')}",
+                note=note,
             )
         except SampanError as error:
-            return _failed(visit, error)
+            return _render_error(visit, error)
         except web.HTTPException:
             raise
         except ConnectionError:
             return web.Response(status=400)  # the browser went away: nobody reads it
         except Exception:
             log.exception("request failed what=%s %s", request.method, request.path)
-            return _failed(visit, Internal("something went wrong here; the log knows more"))
+            return _render_error(visit, Internal("something went wrong here; the log knows more"))
 
 
-async def _nowhere(_visit: Visit) -> web.StreamResponse:
+async def _refuse_unknown(_visit: Visit) -> web.StreamResponse:
     raise NotFound("there is no such page")
 
 
-def _page_of(request: web.Request, below: str) -> str:
-    """Where to go on after signing in: of a form, the page that it is on."""
+def _find_return_path(request: web.Request, below: str) -> str:
+    """Return the page to come back to after signing in: for a form, the page that it is on."""
     if request.method == "GET":
         return request.rel_url.raw_path_qs
     try:
@@ -173,7 +178,7 @@ def _page_of(request: web.Request, below: str) -> str:
         return "/"
 
 
-def _failed(visit: Visit, error: SampanError) -> web.Response:
+def _render_error(visit: Visit, error: SampanError) -> web.Response:
     status, title = find_status(error)
     response = visit.render("error.html", status=status, title=title, error=error)
     if isinstance(error, TooManyAttempts):

@@ -50,7 +50,7 @@ SECURITY_HEADERS = {
 
 
 class SignInNeeded(Unauthenticated):
-    """Becomes a redirect to the login page."""
+    """Raised to redirect the visitor to the login page."""
 
     def __init__(self) -> None:
         super().__init__("please sign in")
@@ -62,7 +62,9 @@ class StaleForm(Denied):
 
 
 class Visit(Exchange):
-    """Made per request by `open_visit`; `done` finishes the answer with cookies and headers."""
+    """One request of a browser, made by `open_visit`; `done` adds cookies and headers to its
+    answer.
+    """
 
     def __init__(
         self, request: web.Request, services: Services, pages: Pages, *, account: Account | None
@@ -89,16 +91,17 @@ class Visit(Exchange):
         return self.request.query.get(name, default).strip()
 
     def part(self, size: int) -> Paging:
+        """Return the page of a list that the query asks for."""
         given = self.query("page", "1")
         return Paging(max(1, int(given)) if _DIGITS.fullmatch(given) else 1, size)
 
     def again(self, connection: Connection) -> "Visit":
-        """The same visit as who it is of by now: for answers that take long."""
+        """Return this visit with its session checked anew, for answers that take long."""
         account = sessions.account_of(connection, self._session_id) if self._session_id else None
         return Visit(self.request, self.services, self._pages, account=account)
 
     def go_on(self, account: Account, session_id: str) -> "Visit":
-        """The same visit in a new session, for a page that is shown at once."""
+        """Return this visit in a new session, for a page that is shown at once."""
         found = Visit(self.request, self.services, self._pages, account=account)
         found._session_id = session_id
         found.sign_in(session_id)
@@ -118,7 +121,7 @@ class Visit(Exchange):
         return account
 
     async def form(self) -> dict[str, str]:
-        """The fields, blanks around them cut off (not of passwords).
+        """Check the form's token and return its fields, stripped of blanks except for passwords.
 
         Raises StaleForm, SignInNeeded.
         """
@@ -154,7 +157,7 @@ class Visit(Exchange):
         return self.done(web.Response(status=status, text=html, content_type="text/html"))
 
     def redirect(self, path: str, *, note: str = "") -> web.Response:
-        """`note` is a key of pages.NOTES."""
+        """Redirect to a page of the hub, which shows the message `note` (a key of pages.NOTES)."""
         if note:
             path += f"{'&' if '?' in path else '?'}{urlencode({'note': note})}"
         where = self.services.path + path
@@ -166,16 +169,17 @@ class Visit(Exchange):
         self.sign_in(await self.services.workers.run(open_session, account, company_session))
 
     def sign_in(self, session_id: str) -> None:
-        """From the answer on; also what the form tokens derive from changes."""
+        """Set the session's cookie with the answer."""
         self._cookies[SESSION] = (session_id, sessions.LIFE_S)
 
     def keep(self, name: str, value: str, life_s: int) -> None:
-        """A cookie of a page's own; a life of 0 takes it away."""
+        """Set a cookie with the answer; a life of 0 removes it."""
         self._cookies[name] = (value, life_s)
 
     def leave(self, url: str) -> web.Response:
-        """To another site. Our forms may only lead to our own pages, also by redirects: after one
-        the browser is told to go on by itself."""
+        """Send the browser to another site; after a form by a refresh, since the page's policy
+        forbids redirects.
+        """
         if self.request.method == "GET":
             return self.done(web.Response(status=303, headers={"Location": url}))
         return self.done(web.Response(headers={"Refresh": f"0; url={url}"}))
@@ -191,6 +195,7 @@ class Visit(Exchange):
         return self._session_id
 
     def done(self, response: web.Response) -> web.Response:
+        """Add the cookies and security headers to a response, and return it."""
         secure = self.services.base_url(self.request).startswith("https://")
         for name, (value, life_s) in self._cookies.items():
             response.set_cookie(
@@ -219,6 +224,6 @@ async def open_visit(request: web.Request, services: Services, pages: Pages) -> 
 
 
 def local_path(given: str) -> str:
-    """Where to go after signing in: a path of this site, whatever the address bar said."""
+    """Return `given` if it is a path of this site, else "/": redirects must not leave it."""
     harmless = given.startswith("/") and not given.startswith(("//", "/\\"))
     return given if harmless and given.isprintable() else "/"

@@ -50,7 +50,7 @@ class Tree:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Checkout:
-    """Called by builds and by polling. `known_hosts` is a file that ssh adds to."""
+    """Runs git for builds and polling. ssh adds new host keys to the file `known_hosts`."""
 
     guard: AddressGuard
     folders: tuple[Path, ...]
@@ -58,8 +58,10 @@ class Checkout:
     workers: Workers
 
     async def refs(self, remote: Remote, scratch: Path, *, key: str) -> dict[str, str]:
-        """Branches and tags with their commits. Raises GitFailed, AddressRefused, ..."""
-        git = await self._git(remote, scratch, scratch, key)
+        """Return the commits of all branches and tags. Raises GitFailed, AddressRefused,
+        HostUnknown.
+        """
+        git = await self._make_git(remote, scratch, scratch, key)
         said = await git.run("ls-remote", "--heads", "--tags", "--", remote.url)
         found: dict[str, str] = {}
         for line in said.splitlines()[:_REFS_MOST]:
@@ -70,26 +72,28 @@ class Checkout:
         return found
 
     async def tree(self, remote: Remote, ref: Ref, scratch: Path, *, key: str) -> Tree:
-        """The files of `ref`. Raises GitFailed, RefGone, AddressRefused, HostUnknown."""
+        """Check out `ref` with its submodules. Raises GitFailed, RefGone, AddressRefused,
+        HostUnknown.
+        """
         tree = scratch / "tree"
         await self.workers.run(tree.mkdir)
-        git = await self._git(remote, tree, scratch, key)
+        git = await self._make_git(remote, tree, scratch, key)
         await git.run("init", "--quiet")
         await git.run("remote", "add", "--", "origin", remote.url)
         try:
-            await _shallow(git, "fetch", "--quiet", "--no-tags", last=("origin", ref.full))
+            await _run_shallow(git, "fetch", "--quiet", "--no-tags", last=("origin", ref.full))
         except GitFailed as error:
             if "couldn't find remote ref" in error.message:
                 raise RefGone(ref) from error
             raise
         await git.run("checkout", "--quiet", "--force", "--detach", "FETCH_HEAD")
         commit = (await git.run("rev-parse", "HEAD")).strip()
-        await self._submodules(remote, tree, scratch, key, depth=0)
-        await self.workers.run(_without_git, tree)
+        await self._fetch_submodules(remote, tree, scratch, key, depth=0)
+        await self.workers.run(_remove_git_folders, tree)
         return Tree(tree, commit)
 
-    async def _git(self, remote: Remote, folder: Path, scratch: Path, key: str) -> Git:
-        """A git that reaches this remote and nothing else."""
+    async def _make_git(self, remote: Remote, folder: Path, scratch: Path, key: str) -> Git:
+        """Prepare a git that can reach this remote and nothing else."""
         home = scratch / "home"
         await self.workers.run(_prepare, home, key)
         settings = ["http.followRedirects=false", "http.proxy="]
@@ -100,27 +104,31 @@ class Checkout:
                 folder, home=home, protocols=("file",), settings=settings, config_file=config
             )
         address = await self.guard.choose(remote.host, remote.port)
-        settings.append(f"http.curloptResolve={remote.host}:{remote.port}:{_bracketed(address)}")
+        settings.append(f"http.curloptResolve={remote.host}:{remote.port}:{_bracket(address)}")
         return Git(
             folder,
             home=home,
             protocols=(remote.scheme,),
             settings=settings,
-            ssh_command=self._ssh(remote, address, home if key else None),
+            ssh_command=self._make_ssh_command(remote, address, home if key else None),
         )
 
-    def _ssh(self, remote: Remote, address: str, home: Path | None) -> str:
+    def _make_ssh_command(self, remote: Remote, address: str, home: Path | None) -> str:
         words = [
             *("ssh", "-F", "/dev/null", "-oBatchMode=yes", "-oStrictHostKeyChecking=accept-new"),
             *(f"-oUserKnownHostsFile={self.known_hosts}", f"-oHostName={address}"),
-            *(f"-oHostKeyAlias={_known_as(remote)}", "-oConnectTimeout=20", "-oForwardAgent=no"),
+            *(
+                f"-oHostKeyAlias={_name_host_key(remote)}",
+                "-oConnectTimeout=20",
+                "-oForwardAgent=no",
+            ),
             *("-oIdentityAgent=none", f"-oServerAliveInterval={SILENCE_S // 3}"),
         ]
         if home is not None:
             words += [f"-i{home / 'key'}", "-oIdentitiesOnly=yes"]
         return " ".join("'" + word.replace("'", "'\\''") + "'" for word in words)
 
-    async def _submodules(
+    async def _fetch_submodules(
         self, parent: Remote, tree: Path, scratch: Path, key: str, *, depth: int
     ) -> None:
         if not (tree / ".gitmodules").is_file():
@@ -134,19 +142,19 @@ class Checkout:
         for setting, _, url in entries:
             name = setting.removeprefix("submodule.").removesuffix(".url")
             path = await plain.run("config", "-f", ".gitmodules", f"submodule.{name}.path")
-            remote = self._submodule(url)
+            remote = self._parse_submodule(url)
             # the deploy key is the source's own: another host doesn't see it
             own = key if (remote.scheme, remote.host) == (parent.scheme, parent.host) else ""
-            git = await self._git(remote, tree, scratch, own)
+            git = await self._make_git(remote, tree, scratch, own)
             place = path.removesuffix("\n")
             # what was checked is what git uses, and for this submodule alone: a path like ? would
             # take others along, which nobody has checked
             await plain.run("config", "--replace-all", setting, remote.url)
             only = ("--", f":(literal){place}")
-            await _shallow(git, "submodule", "--quiet", "update", last=only)
-            await self._submodules(remote, tree / place, scratch, key, depth=depth + 1)
+            await _run_shallow(git, "submodule", "--quiet", "update", last=only)
+            await self._fetch_submodules(remote, tree / place, scratch, key, depth=depth + 1)
 
-    def _submodule(self, url: str) -> Remote:
+    def _parse_submodule(self, url: str) -> Remote:
         try:
             return parse_remote(url, self.folders)
         except BadRemote as error:
@@ -154,8 +162,8 @@ class Checkout:
             raise BadRemote(f"submodule {shown}: {error.message}") from error
 
 
-async def _shallow(git: Git, *arguments: str, last: tuple[str, ...]) -> None:
-    """Without history, where the server can do that (plain files over HTTP can't)."""
+async def _run_shallow(git: Git, *arguments: str, last: tuple[str, ...]) -> None:
+    """Run a git command without history, or with it if the server can't do that."""
     try:
         await git.run(*arguments, "--depth", "1", *last)
     except GitFailed as error:
@@ -164,12 +172,12 @@ async def _shallow(git: Git, *arguments: str, last: tuple[str, ...]) -> None:
         await git.run(*arguments, *last)
 
 
-def _known_as(remote: Remote) -> str:
-    """As ssh itself writes names in known_hosts: servers of one host have keys of their own."""
+def _name_host_key(remote: Remote) -> str:
+    """Return the server's name as ssh writes it in known_hosts, with its port."""
     return remote.host if remote.port == SSH_PORT else f"[{remote.host}]:{remote.port}"
 
 
-def _bracketed(address: str) -> str:
+def _bracket(address: str) -> str:
     return f"[{address}]" if ":" in address else address
 
 
@@ -184,7 +192,7 @@ def _prepare(home: Path, key: str) -> None:
             out.write(key)
 
 
-def _without_git(tree: Path) -> None:
+def _remove_git_folders(tree: Path) -> None:
     for folder, names, files in os.walk(tree):
         if ".git" in names:
             shutil.rmtree(Path(folder, ".git"))

@@ -29,22 +29,22 @@ class NoDockerfile(InvalidArgument):
 
 
 def pack(tree: Path, folder: str, dockerfile: str, target: Path) -> None:
-    """Raises NoContext, NoDockerfile, BadPattern."""
+    """Write the build context in `folder` to a tar. Raises NoContext, NoDockerfile, BadPattern."""
     root = resolve_beneath(tree, folder)
     if not root.is_dir():
         raise NoContext(folder)
     if not resolve_beneath(root, dockerfile).is_file():
         raise NoDockerfile(os.path.join(folder, dockerfile))  # noqa: PTH118 - a text to show
-    rules = _rules(root)
+    rules = _read_ignore_rules(root)
     always = {dockerfile, IGNORE_FILE}
     with tarfile.open(target, "w", format=tarfile.PAX_FORMAT) as out:
         for path in _walk(root):
             name = path.relative_to(root).as_posix()
             if name in always or not rules.excluded(name):
-                out.add(path, name, recursive=False, filter=_as_root)
+                out.add(path, name, recursive=False, filter=_give_to_root)
 
 
-def _rules(root: Path) -> IgnoreRules:
+def _read_ignore_rules(root: Path) -> IgnoreRules:
     found = resolve_beneath(root, IGNORE_FILE)
     if not found.is_file():
         return IgnoreRules()
@@ -53,14 +53,14 @@ def _rules(root: Path) -> IgnoreRules:
 
 
 def _walk(root: Path) -> Iterator[Path]:
-    """Everything below, folders before what is in them; links aren't followed."""
+    """Yield all paths below the root, folders before their content, without following links."""
     for folder, names, files in os.walk(root):
         names.sort()
         for name in sorted([*names, *files]):
             yield Path(folder, name)
 
 
-def _as_root(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+def _give_to_root(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     if not (member.isfile() or member.isdir() or member.issym() or member.islnk()):
         return None
     member.uid = member.gid = 0

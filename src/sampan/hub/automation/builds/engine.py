@@ -41,11 +41,11 @@ class EngineRefused(Unavailable):
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
-    """What is built; `registries` are credentials by host, as X-Registry-Config has them.
+    """The options of one build; `registries` are credentials by host, as in X-Registry-Config.
 
-    `cache` is the name that its result gets, and `steps_of` are the images that it may take steps
-    from; without a name all is made anew. `cache_space` keeps the directories of
-    `RUN --mount=type=cache` apart.
+    `cache` is the name that the result gets, and `steps_of` are images whose steps may be reused;
+    without a name nothing is reused. `cache_space` keeps the directories of `RUN
+    --mount=type=cache` apart.
     """
 
     cache: str
@@ -57,7 +57,7 @@ class Recipe:
 
 
 class Engine:
-    """Holds no connection between calls. Raises InvalidArgument for an address it can't use."""
+    """A client that holds no connection between calls. Raises InvalidArgument for a bad address."""
 
     def __init__(self, address: str, *, tls_folder: Path | None = None) -> None:
         parts = urlsplit(address)
@@ -73,27 +73,30 @@ class Engine:
             raise InvalidArgument(f"{address!r} isn't an engine's address (unix:// or tcp://)")
 
     def build(self, context: Path, recipe: Recipe) -> AsyncIterator[dict[str, Any]]:
-        """`context` is a tar. The last `aux` has the image's ID.
+        """Build the tar `context` and yield the engine's messages; the last `aux` has the image's
+        ID.
 
-        All accounts' builds meet in one engine, so nothing in it counts that wasn't made or pulled
-        for this one: `pull` has each image that the Dockerfile names asked of its registry, with
-        these credentials, and `cachefrom` narrows the cache of steps to the images that it lists.
-        Raises EngineUnreachable, EngineRefused.
+        All accounts share one engine, so a build may use only what was made or pulled for it:
+        `pull` asks the registry for each image with these credentials, and `cachefrom` narrows the
+        cache to the listed images. Raises EngineUnreachable, EngineRefused.
         """
         query = {
             "dockerfile": recipe.dockerfile,
-            "buildargs": _json({**recipe.arguments, CACHE_SPACE: recipe.cache_space}),
+            "buildargs": _encode_json({**recipe.arguments, CACHE_SPACE: recipe.cache_space}),
             "pull": "1",
             "rm": "1",
             "forcerm": "1",
         }
         if recipe.cache:
-            query |= {"t": recipe.cache, "cachefrom": _json([recipe.cache, *recipe.steps_of])}
+            query |= {
+                "t": recipe.cache,
+                "cachefrom": _encode_json([recipe.cache, *recipe.steps_of]),
+            }
         else:
             query["nocache"] = "1"
         headers = {
             "Content-Type": "application/x-tar",
-            "X-Registry-Config": _header(recipe.registries),
+            "X-Registry-Config": _encode_header(recipe.registries),
         }
         return self._stream("/build", query, headers, context)
 
@@ -102,8 +105,10 @@ class Engine:
         await self._ask("POST", f"/images/{quote(image)}/tag", {"repo": name, "tag": tag})
 
     async def tags(self, name: str) -> list[str]:
-        """Whole references. Raises EngineUnreachable, EngineRefused."""
-        query = {"filters": _json({"reference": [name]})}
+        """Return the full references of the image `name`. Raises EngineUnreachable,
+        EngineRefused.
+        """
+        query = {"filters": _encode_json({"reference": [name]})}
         found = msgspec.json.decode(await self._ask("GET", "/images/json", query), type=list[Any])
         return sorted(each for image in found for each in image.get("RepoTags") or ())
 
@@ -113,7 +118,9 @@ class Engine:
         return str(msgspec.json.decode(body, type=dict[str, Any])["Id"])
 
     async def untag(self, reference: str) -> None:
-        """With its last name an image goes. Raises EngineUnreachable, EngineRefused."""
+        """Remove a name, and with the last one the image. Raises EngineUnreachable,
+        EngineRefused.
+        """
         await self._ask("DELETE", f"/images/{quote(reference, safe='/:')}", {})
 
     def push(
@@ -121,16 +128,18 @@ class Engine:
     ) -> AsyncIterator[dict[str, Any]]:
         """Raises EngineUnreachable, EngineRefused."""
         path = f"/images/{quote(name, safe='/:')}/push"
-        return self._stream(path, {"tag": tag}, {"X-Registry-Auth": _header(credentials)}, None)
+        return self._stream(
+            path, {"tag": tag}, {"X-Registry-Auth": _encode_header(credentials)}, None
+        )
 
     async def _ask(self, method: str, path: str, query: Mapping[str, str]) -> bytes:
         try:
             async with (
-                self._session() as session,
+                self._open_session() as session,
                 session.request(method, self._base + path, params=query) as answer,
             ):
                 if answer.status >= 400:
-                    raise EngineRefused(answer.status, await _message(answer))
+                    raise EngineRefused(answer.status, await _read_message(answer))
                 return await answer.read()
         except (aiohttp.ClientError, OSError) as error:
             raise EngineUnreachable(reason_of(error)) from error
@@ -139,13 +148,13 @@ class Engine:
         self, path: str, query: Mapping[str, str], headers: Mapping[str, str], body: Path | None
     ) -> AsyncIterator[dict[str, Any]]:
         try:
-            async with self._session() as session:
-                with _opened(body) as source:
+            async with self._open_session() as session:
+                with _open_body(body) as source:
                     async with session.post(
                         self._base + path, params=query, headers=headers, data=source
                     ) as answer:
                         if answer.status >= 400:
-                            raise EngineRefused(answer.status, await _message(answer))
+                            raise EngineRefused(answer.status, await _read_message(answer))
                         async for line in answer.content:
                             if line.strip():
                                 yield msgspec.json.decode(line, type=dict[str, Any])
@@ -155,7 +164,7 @@ class Engine:
             raise EngineUnreachable(f"its answer can't be read: {error}") from error
 
     @asynccontextmanager
-    async def _session(self) -> AsyncIterator[aiohttp.ClientSession]:
+    async def _open_session(self) -> AsyncIterator[aiohttp.ClientSession]:
         connector: aiohttp.BaseConnector
         if self._path:
             connector = aiohttp.UnixConnector(self._path)
@@ -168,12 +177,12 @@ class Engine:
             yield session
 
 
-def _opened(path: Path | None) -> AbstractContextManager[BinaryIO | None]:
-    """aiohttp reads the file in threads of its own."""
+def _open_body(path: Path | None) -> AbstractContextManager[BinaryIO | None]:
+    """Open the file, if there is one; aiohttp reads it in threads of its own."""
     return path.open("rb") if path is not None else nullcontext()
 
 
-async def _message(answer: aiohttp.ClientResponse) -> str:
+async def _read_message(answer: aiohttp.ClientResponse) -> str:
     text = (await answer.content.read(8192)).decode("utf-8", "replace")
     try:
         return str(msgspec.json.decode(text)["message"])
@@ -181,11 +190,11 @@ async def _message(answer: aiohttp.ClientResponse) -> str:
         return text.strip() or "no reason given"
 
 
-def _json(value: object) -> str:
+def _encode_json(value: object) -> str:
     return msgspec.json.encode(value).decode()
 
 
-def _header(value: object) -> str:
+def _encode_header(value: object) -> str:
     return base64.urlsafe_b64encode(msgspec.json.encode(value)).decode()
 
 

@@ -23,7 +23,7 @@ _NOT_TEXT = re.compile(
 
 
 class BuildLogs:
-    """All methods but `writer` block."""
+    """The folder of logs. All methods but `writer` block."""
 
     def __init__(self, folder: Path, workers: Workers) -> None:
         self._folder = folder
@@ -33,11 +33,11 @@ class BuildLogs:
         return self._folder / f"{build_id}.log"
 
     def writer(self, build_id: int) -> "LogWriter":
-        """Goes on at the end of a log that is there."""
+        """Return a writer that appends to the build's log."""
         return LogWriter(self.path(build_id), self._workers)
 
     def read(self, build_id: int, offset: int = 0, size: int = MOST_BYTES) -> bytes:
-        """Empty where there is nothing (yet)."""
+        """Return a part of the build's log; empty if there is none yet."""
         try:
             with self.path(build_id).open("rb") as source:
                 source.seek(offset)
@@ -53,7 +53,7 @@ class BuildLogs:
 
 
 class LogWriter:
-    """Used by one task, with `flush` called now and then by another."""
+    """Buffers one task's output for a log; another task calls `flush` now and then."""
 
     def __init__(self, path: Path, workers: Workers) -> None:
         self._path = path

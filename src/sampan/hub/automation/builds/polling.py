@@ -1,7 +1,7 @@
-"""Looking at sources whose git server doesn't call us.
+"""Poll sources whose git server doesn't call the hub.
 
-Each look compares all refs with those of the last one (in the database: a restart misses
-nothing). The first look at a source only takes note, so that linking doesn't build every old tag.
+Each poll compares all refs with those of the last one, which are in the database, so a restart
+misses nothing. The first poll only records them, so that linking doesn't build every old tag.
 """
 
 import asyncio
@@ -38,9 +38,9 @@ PER_HOST = 4
 def enqueue_matching(
     connection: Connection, repository_id: int, ref: Ref, commit: str, trigger: Trigger
 ) -> list[int]:
-    """Queue builds of all rules about this ref that build by themselves, and return their ids.
+    """Queue a build for each automatic rule that matches the ref, and return the ids.
 
-    A look at the source leaves out what somebody had built since the last one.
+    A poll leaves out commits that somebody has built since the last one.
     """
     rules = [each for each in sources.list_rules(connection, repository_id) if each.autobuild]
     return [
@@ -99,7 +99,7 @@ class Poller:
     async def _poll(self, source: Source) -> None:
         error, refs = "", {}
         try:
-            refs = await self._refs(source)
+            refs = await self._fetch_refs(source)
         except TimeoutError:
             error = f"no answer within {LIMIT_S} s"
         except SampanError as failure:
@@ -118,7 +118,7 @@ class Poller:
         if await self._database.write(work):
             self._queued()
 
-    async def _refs(self, source: Source) -> dict[str, str]:
+    async def _fetch_refs(self, source: Source) -> dict[str, str]:
         remote = parse_remote(source.url, self._folders)
         key = self._sealer.open(source.deploy_key) if source.deploy_key else ""
         host = self._hosts.setdefault(remote.host, asyncio.Semaphore(PER_HOST))
@@ -128,6 +128,7 @@ class Poller:
 
 
 def _compare(connection: Connection, repository_id: int, refs: dict[str, str]) -> list[int]:
+    """Store the source's refs, queue builds for those that moved, and return their ids."""
     known = sources.known_refs(connection, repository_id)
     if refs != known:
         sources.set_refs(connection, repository_id, refs)

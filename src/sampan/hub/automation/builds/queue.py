@@ -97,7 +97,7 @@ def enqueue(
     commit: str = "",
     who: str = "",
 ) -> int:
-    """The build's id; that of one which waits for the same already, if there is one."""
+    """Queue a build and return its id, or that of an equal build that is already waiting."""
     waiting = connection.execute(
         select(builds.c.id).where(
             builds.c.repository_id == repository_id,
@@ -158,7 +158,7 @@ def _prune(connection: Connection, repository_id: int) -> None:
 
 
 def claim(connection: Connection) -> Build | None:
-    """The oldest that may run now becomes `running`."""
+    """Mark the oldest build that may run now as running, and return it."""
     rows = connection.execute(
         select(builds).where(builds.c.state.in_(OPEN)).order_by(builds.c.id)
     ).all()
@@ -184,7 +184,7 @@ def has_pending(connection: Connection) -> bool:
 
 
 def recover(connection: Connection) -> list[Build]:
-    """When the hub starts: builds that were running. Returns those that start again."""
+    """Requeue or end the builds that ran when the hub stopped; return the requeued ones."""
     again = []
     for row in connection.execute(select(builds).where(builds.c.state == State.RUNNING)).all():
         found = make_record(Build, row)
@@ -207,7 +207,7 @@ def note_commit(connection: Connection, build_id: int, commit: str) -> None:
 def finish(
     connection: Connection, build_id: int, state: State, reason: str = "", *, digest: str = ""
 ) -> None:
-    """Does nothing to a build that has ended."""
+    """Record a build's end, unless it has ended already."""
     connection.execute(
         update(builds)
         .where(builds.c.id == build_id, builds.c.state.in_(OPEN))
@@ -221,7 +221,7 @@ def finish(
 
 
 def request_cancel(connection: Connection, found: Build) -> None:
-    """One that waits ends here; a running one when its runner hears of it. Raises BuildEnded."""
+    """Cancel a waiting build, or flag a running one for its runner. Raises BuildEnded."""
     if not found.is_open:
         raise BuildEnded(found.state)
     connection.execute(update(builds).where(builds.c.id == found.id).values(cancel_requested=True))
@@ -230,13 +230,13 @@ def request_cancel(connection: Connection, found: Build) -> None:
 
 
 def list_unwanted(connection: Connection) -> Sequence[int]:
-    """Running ones that somebody wants to end."""
+    """Return the ids of running builds that somebody has cancelled."""
     query = select(builds.c.id).where(builds.c.state == State.RUNNING, builds.c.cancel_requested)
     return connection.execute(query).scalars().all()
 
 
 def get(connection: Connection, build_id: int, repository_id: int | None = None) -> Build:
-    """Raises BuildNotFound, also for another repository's."""
+    """Raises BuildNotFound, also for another repository's build."""
     query = select(builds).where(builds.c.id == build_id)
     if repository_id is not None:
         query = query.where(builds.c.repository_id == repository_id)
@@ -249,7 +249,7 @@ def get(connection: Connection, build_id: int, repository_id: int | None = None)
 def list_builds(
     connection: Connection, repository_id: int, *, limit: int = 20, offset: int = 0
 ) -> tuple[list[Build], int]:
-    """One page, newest first, and how many there are."""
+    """Return one page of builds, newest first, and the number of all."""
     query = select(builds).where(builds.c.repository_id == repository_id)
     return list_page(connection, Build, query.order_by(builds.c.id.desc()), limit, offset)
 

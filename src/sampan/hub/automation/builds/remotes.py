@@ -27,7 +27,7 @@ class BadRemote(InvalidArgument):
 
 @dataclass(frozen=True, slots=True)
 class Remote:
-    """`url` is what git gets; `host` is empty for a path."""
+    """A checked address: `url` is passed to git; `host` is empty for a local path."""
 
     url: str
     scheme: str
@@ -37,7 +37,7 @@ class Remote:
 
 
 def parse_remote(text: str, folders: Sequence[Path] = ()) -> Remote:
-    """`folders` are open for file URLs. Raises BadRemote."""
+    """Check a git address; file URLs must lie below one of `folders`. Raises BadRemote."""
     text = text.strip()
     if not text or len(text) > _URL_MOST or not text.isprintable() or " " in text:
         raise BadRemote("the source must be a URL without blanks")
@@ -54,7 +54,7 @@ def parse_remote(text: str, folders: Sequence[Path] = ()) -> Remote:
     if parts.scheme == "file":
         if parts.netloc or parts.query or parts.fragment:  # git takes all of them for the path
             raise BadRemote("a file URL is file:///path")
-        place = _opened(unquote(parts.path), folders)
+        place = _resolve_within(unquote(parts.path), folders)
         return Remote(f"file://{quote(place)}", "file", path=place)
     if parts.scheme not in _PORTS or not _HOST.fullmatch(host):
         raise BadRemote("the source must be an https, ssh or file URL, or git@host:path")
@@ -67,8 +67,8 @@ def parse_remote(text: str, folders: Sequence[Path] = ()) -> Remote:
     return Remote(text, parts.scheme, host, port or _PORTS[parts.scheme], parts.path)
 
 
-def _opened(path: str, folders: Sequence[Path]) -> str:
-    """The path with its links followed, when it lies below one of the folders."""
+def _resolve_within(path: str, folders: Sequence[Path]) -> str:
+    """Resolve the path's links and return it if it lies below one of the folders."""
     found = Path(path).resolve() if path.startswith("/") else None
     if found is None or not any(found.is_relative_to(each.resolve()) for each in folders):
         raise BadRemote(

@@ -1,4 +1,4 @@
-"""Which branches and tags of a source become which tags of the image. Pure.
+r"""Rules that map a source's branches and tags to tags of the image. Pure.
 
     source        a pattern as for tags (tidying/patterns.py): a name, release/*, or /regex/ that is
                   looked for in the name (anchor it with ^ and $)
@@ -52,7 +52,7 @@ class Ref:
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """`autobuild` off: only built when somebody asks."""
+    """One build rule; without `autobuild` it builds only on request."""
 
     source_type: str
     source: str
@@ -67,7 +67,7 @@ DEFAULT_RULE = Rule(BRANCH, "/^(main|master)$/", "latest")
 
 
 def parse_ref(full: str) -> Ref | None:
-    """Of refs/heads/x or refs/tags/x; None for other refs."""
+    """Parse refs/heads/NAME or refs/tags/NAME; return None for other refs."""
     for kind, prefix in _REF.items():
         name = full.removeprefix(prefix)
         if full.startswith(prefix) and name and name.isprintable():  # logs show it
@@ -76,15 +76,14 @@ def parse_ref(full: str) -> Ref | None:
 
 
 def image_tag(rule: Rule, ref: Ref) -> str | None:
-    """The tag that `ref` is built to by this rule; None if the rule isn't about it.
-
-    Also None where the result isn't a tag that an image can have.
+    """Return the tag that the rule builds `ref` to; None if it doesn't match or gives no valid
+    tag.
     """
     if rule.source_type != ref.kind:
         return None
     groups: tuple[str | None, ...] = ()
     if is_expression(rule.source):
-        found = _compiled(rule.source[1:-1]).search(ref.name)
+        found = _compile(rule.source[1:-1]).search(ref.name)
         if found is None:
             return None
         groups = found.groups()
@@ -102,7 +101,7 @@ def image_tag(rule: Rule, ref: Ref) -> str | None:
 
 
 def matches(rules: Sequence[Rule], ref: Ref) -> list[tuple[Rule, str]]:
-    """Rules about this ref with their tags; a tag is built once, by the first rule."""
+    """Return the rules that match the ref, with their tags; each tag has only its first rule."""
     found: dict[str, Rule] = {}
     for rule in rules:
         tag = image_tag(rule, ref)
@@ -117,7 +116,7 @@ def _is_pattern(source: str) -> bool:
 
 
 def check_rule(rule: Rule) -> Rule:
-    """The rule in its normal form. Raises BadRule naming what is wrong."""
+    """Return the rule in its normal form. Raises BadRule."""
     if rule.source_type not in _REF:
         raise BadRule("a rule is about a branch or a tag")
     texts = (rule.source, rule.docker_tag, rule.dockerfile, rule.build_context)
@@ -125,7 +124,7 @@ def check_rule(rule: Rule) -> Rule:
         raise BadRule(f"a rule's texts have at most {_TEXT_MOST} printable characters")
     _check_source(rule.source)
     _check_tag(rule)
-    dockerfile, context = _places(rule.dockerfile, rule.build_context)
+    dockerfile, context = _normalise_paths(rule.dockerfile, rule.build_context)
     return Rule(
         rule.source_type,
         rule.source,
@@ -141,7 +140,7 @@ def _check_source(source: str) -> None:
     if not source:
         raise BadRule("a rule needs a source: a name or /regex/")
     if is_expression(source):
-        _compiled(source[1:-1])
+        _compile(source[1:-1])
     elif _is_pattern(source):
         matches_any("", [source])
     elif source.startswith("-") or " " in source or "\\" in source:
@@ -150,7 +149,7 @@ def _check_source(source: str) -> None:
 
 def _check_tag(rule: Rule) -> None:
     wanted = {int(number) for number in _GROUP.findall(rule.docker_tag)}
-    have = _compiled(rule.source[1:-1]).groups if is_expression(rule.source) else 0
+    have = _compile(rule.source[1:-1]).groups if is_expression(rule.source) else 0
     if any(number > have for number in wanted):
         raise BadRule(f"{rule.docker_tag!r} refers to a group that the source hasn't got")
     sample = _GROUP.sub("1", rule.docker_tag.replace("{sourceref}", "1"))
@@ -158,8 +157,8 @@ def _check_tag(rule: Rule) -> None:
         raise BadRule(f"{rule.docker_tag!r} can't become a tag")
 
 
-def _places(dockerfile: str, context: str) -> tuple[str, str]:
-    """The Dockerfile relative to the context, and the context as /path."""
+def _normalise_paths(dockerfile: str, context: str) -> tuple[str, str]:
+    """Return the Dockerfile's path relative to the context, and the context as /path."""
     dockerfile = dockerfile.strip().removeprefix("./")
     dockerfile = dockerfile.lstrip("/") or "Dockerfile"
     context = context.strip()
@@ -171,7 +170,7 @@ def _places(dockerfile: str, context: str) -> tuple[str, str]:
     return places[0], "/" + places[1].lstrip("/")
 
 
-def _compiled(expression: str) -> "re2._Regexp[str]":
+def _compile(expression: str) -> "re2._Regexp[str]":
     try:
         return compile_expression(expression)
     except BadPattern as error:

@@ -30,13 +30,13 @@ SWEEP_EVERY_S = 3600.0
 
 
 class Work(Protocol):
-    """Called once for each claimed build; raises only when it is cancelled."""
+    """Runs one claimed build; raises only when it is cancelled."""
 
     async def run(self, build: Build) -> Ending: ...
 
 
 class BuildRunner:
-    """`wake` and `cancel` come from the event loop's thread, after the database says so."""
+    """Runs queued builds. Call `wake` and `cancel` on the event loop, after the commit."""
 
     def __init__(
         self,
@@ -64,14 +64,14 @@ class BuildRunner:
         self._wake.set()
 
     def cancel(self, build_id: int) -> None:
-        """Of one that runs, or has just been claimed."""
+        """Cancel a build that is running or has just been claimed."""
         self._cancelled.add(build_id)
         running = self._running.get(build_id)
         if running is not None:
             running.cancel()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run queued builds until cancelled."""
         await self._recover()
         async with TaskGroup() as tasks:
             tasks.create_task(self._sweep())
@@ -95,7 +95,7 @@ class BuildRunner:
             log.info(fields("build taken up again", build=build.id, attempt=build.attempts + 1))
 
     async def _hear_cancels(self) -> None:
-        """Another hub on this database may have been asked."""
+        """Stop running builds that were cancelled at another hub on this database."""
         if not self._running:
             return
         for build_id in await self._database.read(queue.list_unwanted):
@@ -103,6 +103,7 @@ class BuildRunner:
                 self.cancel(build_id)
 
     async def _fill(self, tasks: TaskGroup) -> None:
+        """Start waiting builds until all places are taken."""
         while len(self._running) < self._places:
             if not await self._database.read(queue.has_pending):
                 return
@@ -140,7 +141,7 @@ class BuildRunner:
         self._ended()
 
     async def _sweep(self) -> None:
-        """Logs of builds that are no longer in the list."""
+        """Remove the logs of builds that are no longer listed, once an hour."""
         while True:
             try:
                 ids = await self._workers.run(self._logs.list_ids)
@@ -155,7 +156,7 @@ class BuildRunner:
 
 
 def _clear(scratch: Path) -> None:
-    """What a killed hub left. Polling, which uses the folder too, may begin meanwhile."""
+    """Remove what a killed hub left in the folder; polling may begin to use it meanwhile."""
     scratch.mkdir(parents=True, exist_ok=True, mode=0o700)
     for left in list(scratch.iterdir()):
         shutil.rmtree(left, ignore_errors=True)

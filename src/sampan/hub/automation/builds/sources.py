@@ -33,7 +33,7 @@ _VALUE_MOST = 4096
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """`deploy_key`, `trigger_secret` and `arguments` are sealed."""
+    """A repository's git source; `deploy_key`, `trigger_secret` and `arguments` are sealed."""
 
     repository_id: int
     url: str
@@ -56,10 +56,10 @@ class NoSource(NotFound):
 def link(
     connection: Connection, repository_id: int, remote: Remote, *, who: str, sealer: Sealer
 ) -> Source:
-    """Link, or change the address; rules, arguments and the trigger stay as they are.
+    """Link a source or change its address; rules, arguments and the trigger stay as they are.
 
-    It is built with the rights of who gave the address. Giving the same one again takes the source
-    over from an account that has lost them, and from nobody else.
+    Builds then have the rights of `who`. Giving the same address again takes the source over only
+    from an account that has lost its rights.
     """
     held = find(connection, repository_id)
     if held is None:
@@ -82,7 +82,7 @@ def link(
         _set(connection, repository_id, linked_by=who, poll_error="", polled_ns=0)
     found = get(connection, repository_id)
     if remote.scheme == "ssh" and not found.deploy_key:
-        private, public = _new_key()
+        private, public = _make_key()
         _set(
             connection,
             repository_id,
@@ -92,8 +92,8 @@ def link(
     return get(connection, repository_id)
 
 
-def _new_key() -> tuple[str, str]:
-    """A private key as OpenSSH writes it, and the line for the git server."""
+def _make_key() -> tuple[str, str]:
+    """Make a deploy key: the private half in OpenSSH's format, and the git server's line."""
     key = Ed25519PrivateKey.generate()
     private = key.private_bytes(
         serialization.Encoding.PEM,
@@ -107,7 +107,7 @@ def _new_key() -> tuple[str, str]:
 
 
 def unlink(connection: Connection, repository_id: int) -> None:
-    """Its builds stay in the list. Raises NoSource."""
+    """Remove the source but keep its builds. Raises NoSource."""
     gone = connection.execute(
         delete(build_sources).where(build_sources.c.repository_id == repository_id)
     )
@@ -147,7 +147,7 @@ def list_rules(connection: Connection, repository_id: int) -> list[Rule]:
 
 
 def set_rules(connection: Connection, repository_id: int, rules: Sequence[Rule]) -> None:
-    """All of them, in order. Raises BadRule."""
+    """Replace all rules of the source, in this order. Raises BadRule."""
     if len(rules) > RULES_MOST:
         raise BadRule(f"a source has at most {RULES_MOST} rules")
     checked = [check_rule(rule) for rule in rules]
@@ -171,7 +171,7 @@ def renew_trigger(connection: Connection, repository_id: int, sealer: Sealer) ->
 
 
 def parse_arguments(text: str) -> dict[str, str]:
-    """Lines NAME=value. Raises InvalidArgument."""
+    """Parse build arguments from lines NAME=value. Raises InvalidArgument."""
     found: dict[str, str] = {}
     for line in filter(None, map(str.strip, text.splitlines())):
         name, equals, value = line.partition("=")
@@ -195,7 +195,7 @@ def arguments_of(source: Source, sealer: Sealer) -> dict[str, str]:
 
 
 def list_due(connection: Connection, now_ns: int) -> list[Source]:
-    """Those whose time to be polled has come."""
+    """Return the sources whose time to be polled has come."""
     due_ns = build_sources.c.polled_ns + build_sources.c.poll_s * 10**9
     rows = connection.execute(
         select(build_sources).where(build_sources.c.poll_s > 0, due_ns <= now_ns)
@@ -217,7 +217,7 @@ def known_refs(connection: Connection, repository_id: int) -> dict[str, str]:
 
 
 def set_refs(connection: Connection, repository_id: int, refs: Mapping[str, str]) -> None:
-    """All that there are now."""
+    """Replace the recorded refs of the source."""
     _forget_refs(connection, repository_id)
     for ref, commit in refs.items():
         connection.execute(
@@ -226,7 +226,7 @@ def set_refs(connection: Connection, repository_id: int, refs: Mapping[str, str]
 
 
 def note_ref(connection: Connection, repository_id: int, ref: str, commit: str) -> None:
-    """A trigger told of it: polling needn't find it again."""
+    """Record a commit that a trigger reported, so that polling doesn't build it again."""
     refs = build_source_refs
     changed = connection.execute(
         update(refs)

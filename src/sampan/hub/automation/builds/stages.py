@@ -1,11 +1,11 @@
-"""Which images the stages of a build ended with, read from what the engine tells. Pure.
+"""Find the last image of each stage of a build in the engine's messages. Pure.
 
     Step 2/4 : RUN make            " ---> 203c4e563b81"  the image after that step
     Step 3/4 : FROM busybox        so 203c4e563b81 was a stage's last one
 
-They are what the next build may take cached steps from. What a RUN step prints comes in the same
-messages, and could name somebody else's image. But an image is told after the output of its step,
-and each step once: where the count of steps is off, nothing is believed.
+The next build may reuse steps of these images. A RUN step's output comes in the same messages and
+could name somebody else's image. But the engine names the image after the step's output, and each
+step once: if the count of steps is off, nothing is trusted.
 """
 
 import re
@@ -15,7 +15,7 @@ _IMAGE = re.compile(r" ---> ([0-9a-f]{12})\n?")
 
 
 class StageImages:
-    """Gets every message, in order."""
+    """Collects the images; `see` must get every message, in order."""
 
     def __init__(self) -> None:
         self._found: list[str] = []
@@ -25,7 +25,7 @@ class StageImages:
 
     @property
     def found(self) -> tuple[str, ...]:
-        """Of all stages but the last one, after the build has succeeded."""
+        """The images of all stages but the last, once the build has succeeded."""
         return tuple(self._found) if self._is_sound else ()
 
     def see(self, text: str) -> None:

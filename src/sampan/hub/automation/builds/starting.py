@@ -17,7 +17,7 @@ class NoRule(InvalidArgument):
 def start_builds(
     connection: Connection, repository_id: int, kind: str, name: str, *, who: str
 ) -> list[int]:
-    """One for each rule about the ref, also those that don't build by themselves.
+    """Queue a build for each rule that matches the ref, automatic or not; return the ids.
 
     Raises NoSource, LostRight, NoRule, InvalidArgument.
     """
@@ -35,12 +35,12 @@ def start_builds(
 
 
 def _check_source(connection: Connection, repository_id: int) -> None:
-    """It is built with the rights of who linked it, whoever asks."""
+    """Raise LostRight if the account that linked the source may no longer build it."""
     get_actor(connection, sources.get(connection, repository_id).linked_by, repository_id)
 
 
 def start_again(connection: Connection, build: Build, *, who: str) -> int:
-    """The same ref to the same tag, at whatever commit it is now. Raises NoSource, LostRight."""
+    """Queue the same ref and tag again, at the ref's present commit. Raises NoSource, LostRight."""
     _check_source(connection, build.repository_id)
     rule = Rule(
         build.source_type,

@@ -44,21 +44,21 @@ class Pushed:
 
 
 def read_trigger(headers: Mapping[str, str], body: bytes, secret: str) -> list[Pushed]:
-    """What was pushed. Raises NotProven before it looks at the body, BadPayload."""
+    """Return the pushed refs. Raises NotProven before it reads the body, BadPayload."""
     kind = next((name for name in _PUSHES if name in headers), "")
-    if not _proven(kind, headers, body, secret):
+    if not _is_proven(kind, headers, body, secret):
         raise NotProven
     if headers[kind] not in _PUSHES[kind]:
         return []
     try:
         shape = msgspec.json.decode(body, type=dict[str, Any])
-        reader = _from_changes if kind == "X-Event-Key" else _from_ref
+        reader = _read_changes if kind == "X-Event-Key" else _read_ref
         return list(reader(shape))
     except (msgspec.MsgspecError, KeyError, TypeError, AttributeError, ValueError) as error:
         raise BadPayload(str(error)) from error
 
 
-def _proven(kind: str, headers: Mapping[str, str], body: bytes, secret: str) -> bool:
+def _is_proven(kind: str, headers: Mapping[str, str], body: bytes, secret: str) -> bool:
     if not kind:
         return False
     if kind == "X-Gitlab-Event":
@@ -69,15 +69,15 @@ def _proven(kind: str, headers: Mapping[str, str], body: bytes, secret: str) -> 
     return hmac.compare_digest(headers.get(name, "").encode(), expected.encode())
 
 
-def _from_ref(shape: dict[str, Any]) -> Iterator[Pushed]:
-    """GitHub's and GitLab's: `ref` and `after`, which is all zeros for a deleted ref."""
+def _read_ref(shape: dict[str, Any]) -> Iterator[Pushed]:
+    """Read GitHub's and GitLab's payload, whose `after` is all zeros for a deleted ref."""
     ref, commit = parse_ref(str(shape["ref"])), str(shape["after"])
     if ref is not None and commit.strip("0"):
         yield Pushed(ref, commit)
 
 
-def _from_changes(shape: dict[str, Any]) -> Iterator[Pushed]:
-    """Bitbucket's: Cloud nests them in `push`, the server has them at the top."""
+def _read_changes(shape: dict[str, Any]) -> Iterator[Pushed]:
+    """Read Bitbucket's payload: Cloud nests the changes in `push`, the server doesn't."""
     cloud = "push" in shape
     for change in shape["push"]["changes"] if cloud else shape["changes"]:
         if cloud:

@@ -59,14 +59,14 @@ PUSHES = 3
 
 
 class Tokens(Protocol):
-    """Tokens of the hub's registry that an engine shows for a build, good for `life_s`."""
+    """Makes the registry tokens that the engine uses for a build, valid for `life_s`."""
 
     def to_pull(self, caller: Caller, life_s: int) -> str:
-        """An identity token: what the account may pull when it does."""
+        """Return an identity token for whatever the caller may pull at the time of its use."""
         ...
 
     def to_push(self, caller: Caller, repository: str, life_s: int) -> str:
-        """A registry token, for this repository alone."""
+        """Return a registry token for this repository alone."""
         ...
 
 
@@ -78,7 +78,7 @@ class Ending:
 
 
 class BuildFailed(InvalidArgument):
-    """What the engine says about the Dockerfile or the push."""
+    """The engine's complaint about the Dockerfile or the push."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,8 +92,8 @@ class BuildSettings:
 
 
 @dataclass(frozen=True, slots=True)
-class _Lent:
-    """A source, and whose rights it is built with."""
+class _Permit:
+    """A source with the caller whose rights it is built with."""
 
     source: Source
     caller: Caller
@@ -102,7 +102,7 @@ class _Lent:
 
 @dataclass(slots=True, eq=False, repr=False)
 class BuildWork:
-    """Called by the runner, several builds at once."""
+    """Carries out builds, several at once."""
 
     settings: BuildSettings
     _: KW_ONLY
@@ -121,13 +121,14 @@ class BuildWork:
         try:
             async with tasks_beside() as tasks:
                 tasks.create_task(_flush_often(out))
-                ending = await self._ending(build, out)
+                ending = await self._try_build(build, out)
         finally:
             out.line(f"{ending.state.capitalize()}{': ' * bool(ending.reason)}{ending.reason}")
             await shielded(out.flush, what="log of a build")
         return ending
 
-    async def _ending(self, build: Build, out: LogWriter) -> Ending:
+    async def _try_build(self, build: Build, out: LogWriter) -> Ending:
+        """Run the build within its time limit, and turn any failure into its ending."""
         try:
             async with asyncio.timeout(self.settings.limit_s):
                 digest = await self._build(build, out)
@@ -143,15 +144,16 @@ class BuildWork:
             return Ending(State.ERROR, "something went wrong here; the hub's log knows more")
 
     async def _build(self, build: Build, out: LogWriter) -> str:
-        source = (await self._lent(build)).source
+        """Fetch, build and push; return the image's digest."""
+        source = (await self._check_rights(build)).source
         scratch = Path(
             await self.workers.run(
                 tempfile.mkdtemp, prefix=f"{build.id}-", dir=self.settings.scratch
             )
         )
         try:
-            context = await self._context(build, source, scratch, out)
-            image = await self._image(build, context, out)
+            context = await self._fetch_context(build, source, scratch, out)
+            image = await self._build_image(build, context, out)
         finally:
             await shielded(
                 lambda: self.workers.run(shutil.rmtree, scratch, ignore_errors=True),
@@ -159,16 +161,19 @@ class BuildWork:
             )
         return await self._push(build, image, out)
 
-    async def _lent(self, build: Build) -> _Lent:
-        """Asked before each step: a role may be taken away at any time. Raises LostRight."""
+    async def _check_rights(self, build: Build) -> _Permit:
+        """Read the source and its rights; called before each step. Raises LostRight."""
 
-        def work(connection: Connection) -> _Lent:
+        def work(connection: Connection) -> _Permit:
             source = sources.get(connection, build.repository_id)
-            return _Lent(source, *get_actor(connection, source.linked_by, build.repository_id))
+            return _Permit(source, *get_actor(connection, source.linked_by, build.repository_id))
 
         return await self.database.read(work)
 
-    async def _context(self, build: Build, source: Source, scratch: Path, out: LogWriter) -> Path:
+    async def _fetch_context(
+        self, build: Build, source: Source, scratch: Path, out: LogWriter
+    ) -> Path:
+        """Check out the build's ref and return the path of its packed context."""
         remote = parse_remote(source.url, self.settings.folders)
         key = self.sealer.open(source.deploy_key) if source.deploy_key else ""
         out.line(f"Fetching {source.url}")
@@ -186,20 +191,20 @@ class BuildWork:
         await self.workers.run(pack, tree.path, build.build_context, build.dockerfile, context)
         return context
 
-    async def _image(self, build: Build, context: Path, out: LogWriter) -> str:
-        """The image's id."""
-        lent, host = await self._lent(build), self.settings.registry
-        token = self.tokens.to_pull(lent.caller, self.settings.limit_s)
-        cache = self._cache_name(build, lent) if build.build_caching else ""
+    async def _build_image(self, build: Build, context: Path, out: LogWriter) -> str:
+        """Build the image and return its id."""
+        permit, host = await self._check_rights(build), self.settings.registry
+        token = self.tokens.to_pull(permit.caller, self.settings.limit_s)
+        cache = self._name_cache(build, permit) if build.build_caching else ""
         recipe = Recipe(
             cache=cache,
             steps_of=await self.engine.tags(cache) if cache else (),
-            cache_space=self._cache_space(lent),
+            cache_space=self._name_cache_space(permit),
             dockerfile=build.dockerfile,
-            arguments=sources.arguments_of(lent.source, self.sealer),
+            arguments=sources.arguments_of(permit.source, self.sealer),
             registries={host: {"identitytoken": token, "serveraddress": host}},
         )
-        out.line(f"Building {host}/{lent.repository.path}:{build.tag} with {build.dockerfile}")
+        out.line(f"Building {host}/{permit.repository.path}:{build.tag} with {build.dockerfile}")
         stages = StageImages()
         aux = await _follow(self.engine.build(context, recipe), out, stages)
         if "ID" not in aux:
@@ -209,27 +214,28 @@ class BuildWork:
         return str(aux["ID"])
 
     async def _keep(self, stages: Sequence[str], cache: str) -> None:
+        """Tag the images of the stages, so that the next build can reuse their steps."""
         try:
             for number, image in enumerate(stages):
                 await self.engine.tag(image, cache, f"stage-{number}")
         except SampanError as error:  # the next build does more of its steps itself
             log.info(fields("stages of a build not kept", cache=cache, reason=error.message))
 
-    def _cache_space(self, lent: _Lent) -> str:
-        """One for each account: a name may be given again, with its time it can't."""
-        account = lent.caller.account
-        return _hash(self.settings.registry, lent.caller.name, account and account.created_ns)
+    def _name_cache_space(self, permit: _Permit) -> str:
+        """Name the account's own cache; a later account of the same name gets another."""
+        account = permit.caller.account
+        return _hash(self.settings.registry, permit.caller.name, account and account.created_ns)
 
-    def _cache_name(self, build: Build, lent: _Lent) -> str:
-        made = (lent.repository.id, lent.repository.created_ns)
+    def _name_cache(self, build: Build, permit: _Permit) -> str:
+        made = (permit.repository.id, permit.repository.created_ns)
         place = (build.build_context, build.dockerfile)
-        return f"{CACHE_HOST}/{_hash(self._cache_space(lent), *made, *place)}"
+        return f"{CACHE_HOST}/{_hash(self._name_cache_space(permit), *made, *place)}"
 
     async def _push(self, build: Build, image: str, out: LogWriter) -> str:
-        lent, host = await self._lent(build), self.settings.registry
-        name = f"{host}/{lent.repository.path}"
+        permit, host = await self._check_rights(build), self.settings.registry
+        name = f"{host}/{permit.repository.path}"
         out.line(f"Pushing {name}:{build.tag}")
-        token = self.tokens.to_push(lent.caller, lent.repository.path, PUSH_LIMIT_S)
+        token = self.tokens.to_push(permit.caller, permit.repository.path, PUSH_LIMIT_S)
         credentials = {"registrytoken": token, "serveraddress": host}
         try:
             async with asyncio.timeout(PUSH_LIMIT_S):
@@ -258,7 +264,7 @@ def _hash(*parts: object) -> str:
 async def _follow(
     messages: AsyncIterator[dict[str, Any]], out: LogWriter, stages: StageImages | None = None
 ) -> dict[str, Any]:
-    """Logs the messages of a stream; returns the last `aux`. Raises BuildFailed."""
+    """Log the messages of a stream and return the last `aux`. Raises BuildFailed."""
     aux: dict[str, Any] = {}
     async for message in messages:
         if "error" in message:
@@ -268,22 +274,22 @@ async def _follow(
             aux = message["aux"]
         if stages is not None:
             stages.see(str(message.get("stream", "")))
-        out.write(_text(message))
+        out.write(_format_message(message))
     return aux
 
 
-def _text(message: dict[str, Any]) -> str:
-    """What of a message a log shows: not the bars."""
+def _format_message(message: dict[str, Any]) -> str:
+    """Return a message's text for the log, leaving out progress bars."""
     if "stream" in message:
-        return _UNUSED.sub(_without_ours, str(message["stream"]))
+        return _UNUSED.sub(_drop_own_argument, str(message["stream"]))
     if "status" in message and not message.get("progressDetail"):
         before = f"{message['id']}: " if message.get("id") else ""
         return f"{before}{message['status']}\n"
     return ""
 
 
-def _without_ours(found: re.Match[str]) -> str:
-    """Docker's builder complains of an argument that the repository didn't set."""
+def _drop_own_argument(found: re.Match[str]) -> str:
+    """Remove the hub's own build argument from Docker's warning about unused ones."""
     names = " ".join(name for name in found[2].split() if name != CACHE_SPACE)
     return f"{found[1]}{names}{found[3]}" if names else ""
 

@@ -60,7 +60,7 @@ class Delivery:
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """`latency_ns` None: under way, or cut off."""
+    """One try of a delivery; `latency_ns` is None while it is under way, or if it was cut off."""
 
     number: int
     started_ns: int
@@ -80,7 +80,9 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class Claimed:
-    """What an attempt needs; `secret` is sealed."""
+    """A delivery whose attempt has begun, with all that is needed to send it; `secret` is
+    sealed.
+    """
 
     id: str
     number: int
@@ -100,7 +102,7 @@ def has_events(connection: Connection) -> bool:
 
 
 def collect(connection: Connection, base_url: str, now_ns: int) -> int:
-    """Take the oldest events out of the outbox. Returns how many there were."""
+    """Turn the oldest push events into deliveries, and return the number of events."""
     events = connection.execute(
         select(push_events).order_by(push_events.c.id).limit(EVENTS_AT_ONCE)
     ).all()
@@ -137,7 +139,7 @@ def payload_for(connection: Connection, repository_id: int, push: Push, base_url
 
 
 def add(connection: Connection, webhook_id: int, message: Message, now_ns: int) -> str:
-    """The delivery's id; due at once."""
+    """Create a delivery that is due at once, and return its id."""
     delivery_id = str(uuid.uuid4())
     connection.execute(
         insert(webhook_deliveries).values(
@@ -167,21 +169,22 @@ def _prune(connection: Connection, webhook_id: int) -> None:
 
 
 def add_test(connection: Connection, hook: Webhook, who: str, base_url: str) -> str:
-    """As if `who` had pushed the tag `test`."""
+    """Create a delivery as if `who` had pushed the tag `test`, and return its id."""
     now = time.time_ns()
     payload = payload_for(connection, hook.repository_id, Push("test", who, now), base_url)
     return add(connection, hook.id, Message(TEST, "test", payload), now)
 
 
 def replay(connection: Connection, found: Delivery) -> str:
-    """Send the same payload once more, as a delivery of its own: receivers drop known ids."""
+    """Create a delivery of the same payload and return its new id: receivers drop known ids."""
     message = Message(found.event, found.tag, found.payload, found.replay_of or found.id)
     return add(connection, found.webhook_id, message, time.time_ns())
 
 
 def due(connection: Connection, now_ns: int, busy: Collection[str]) -> list[Waiting]:
-    """Those to try now: of each webhook and each owner no more than could be tried at once, so
-    that whoever has thousands doesn't hide the others."""
+    """Return the due deliveries, but for each webhook and owner no more than could be sent at once,
+    so that thousands of one don't hide the others.
+    """
     of_hook = func.row_number().over(
         partition_by=webhook_deliveries.c.webhook_id,
         order_by=(webhook_deliveries.c.next_try_ns, webhook_deliveries.c.id),
@@ -226,7 +229,7 @@ def next_due_ns(connection: Connection) -> int | None:
 def claim(
     connection: Connection, delivery_id: str, now_ns: int, schedule: Schedule, chance: float
 ) -> Claimed | None:
-    """Begin an attempt. None: it isn't to be sent (any more)."""
+    """Record the start of an attempt and the time of the next; None if nothing is to be sent."""
     row = connection.execute(
         select(
             webhook_deliveries,
@@ -256,7 +259,7 @@ def claim(
 def record(
     connection: Connection, claimed: Claimed, outcome: Outcome, now_ns: int, schedule: Schedule
 ) -> None:
-    """The attempt's end; does nothing if the webhook was removed meanwhile."""
+    """Record an attempt's outcome; do nothing if the webhook was removed meanwhile."""
     connection.execute(
         update(webhook_attempts)
         .where(
@@ -285,7 +288,7 @@ def _set(connection: Connection, delivery_id: str, **values: object) -> None:
 
 
 def note_interrupted(connection: Connection) -> None:
-    """When the hub starts: attempts without an end were cut off."""
+    """Mark attempts without an end as cut off, when the hub starts."""
     connection.execute(
         update(webhook_attempts)
         .where(webhook_attempts.c.latency_ns.is_(None), webhook_attempts.c.error == "")
@@ -296,7 +299,7 @@ def note_interrupted(connection: Connection) -> None:
 def list_deliveries(
     connection: Connection, webhook_id: int, *, limit: int = 25, offset: int = 0
 ) -> tuple[list[Delivery], int]:
-    """One page, newest first, and how many there are."""
+    """Return one page of deliveries, newest first, and the number of all."""
     query = select(webhook_deliveries).where(webhook_deliveries.c.webhook_id == webhook_id)
     order = (webhook_deliveries.c.created_ns.desc(), webhook_deliveries.c.id)
     return list_page(connection, Delivery, query.order_by(*order), limit, offset)
@@ -315,7 +318,7 @@ def get(connection: Connection, webhook_id: int, delivery_id: str) -> Delivery:
 
 
 def list_attempts(connection: Connection, delivery_ids: Sequence[str]) -> dict[str, list[Attempt]]:
-    """By delivery, in order."""
+    """Return the attempts of each delivery, in order."""
     found: dict[str, list[Attempt]] = {each: [] for each in delivery_ids}
     rows = connection.execute(
         select(webhook_attempts)

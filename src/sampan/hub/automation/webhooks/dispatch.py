@@ -34,13 +34,13 @@ LOOK_EVERY_S = 1.0
 
 
 class Sender(Protocol):
-    """Called for each attempt, several at once; doesn't raise for what a receiver may do."""
+    """Sends one attempt, several at once; a receiver's faults are outcomes, not exceptions."""
 
     async def post(self, url: str, body: bytes, headers: Mapping[str, str]) -> Outcome: ...
 
 
 class Dispatcher:
-    """`clock_ns` is time since the epoch, `chance` a random number from 0 to 1."""
+    """Sends due deliveries. `clock_ns` is Unix time, `chance` a random number from 0 to 1."""
 
     def __init__(
         self,
@@ -65,12 +65,12 @@ class Dispatcher:
         self._next_ns: int | None = 0  # when something is due; None: nothing waits
 
     def wake(self) -> None:
-        """Something may be due now. From the event loop's thread."""
+        """Look for due deliveries now. Call it on the event loop."""
         self._next_ns = 0
         self._wake.set()
 
     async def run(self) -> None:
-        """Until cancelled: what is being sent then is cut off, and due again after its pause."""
+        """Send deliveries until cancelled; attempts that are cut off then are repeated later."""
         await self._database.write(deliveries.note_interrupted)
         async with TaskGroup() as sending:
             while True:
@@ -85,7 +85,7 @@ class Dispatcher:
                 self._wake = asyncio.Event()
 
     async def round(self, sending: TaskGroup) -> bool:
-        """Starts what is due in `sending`. False: nothing was there to do."""
+        """Start the due deliveries in `sending`, and return whether there was anything to do."""
         collected = await self._collect()
         now = self._clock_ns()
         if not collected and (self._next_ns is None or now < self._next_ns):

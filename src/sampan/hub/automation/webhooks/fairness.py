@@ -1,8 +1,8 @@
-"""Which of the deliveries that are due go first, so that slow receivers only hold themselves up.
+"""Choose the deliveries that are sent next, and the time of their retries. Pure.
 
-An attempt may take 15 seconds and attempts at once are limited. At most so many are for one host
-(a slow machine), for one repository's owner (whoever makes many slow ones); among the rest a free
-place goes to the owner, then the host, with the fewest under way, then to who waits longest. Pure.
+Slow receivers must delay only themselves. An attempt may take 15 seconds, and attempts at once are
+limited: in all, for one host, and for one repository owner. A free place goes to the owner, then
+the host, with the fewest under way, then to the delivery that has waited longest.
 """
 
 from collections import Counter
@@ -18,13 +18,19 @@ SECOND_NS = 10**9
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
+    """The pauses between attempts: 10 s, doubling up to an hour, some six hours in all.
+
+    Each pause varies by up to a fifth, so that deliveries that failed together don't return
+    together.
+    """
+
     first_s: float = 10.0
     longest_s: float = 3600.0
     attempts: int = 15
     jitter: float = 0.2
 
     def pause_ns(self, attempt: int, chance: float) -> int:
-        """After attempt number `attempt`; `chance` is from 0 to 1."""
+        """Return the pause after attempt number `attempt`; `chance` is from 0 to 1."""
         pause_s = min(self.longest_s, self.first_s * 2.0 ** min(attempt - 1, 40))
         return int(pause_s * (1 + self.jitter * (2 * chance - 1)) * SECOND_NS)
 
@@ -39,7 +45,7 @@ class Waiting:
 
 
 def choose(waiting: Sequence[Waiting], busy: Iterable[Waiting]) -> list[Waiting]:
-    """Those to begin now, out of `waiting`, of which the first waits longest."""
+    """Return the deliveries to start now; `waiting` has the longest-waiting first."""
     under_way = list(busy)
     hosts = Counter(each.host for each in under_way)
     owners = Counter(each.owner_id for each in under_way)

@@ -55,7 +55,9 @@ def create(
     creator: str,
     sealer: Sealer,
 ) -> tuple[Webhook, str]:
-    """The webhook and its secret. Raises InvalidArgument, NameTaken, Conflict."""
+    """Create a webhook and return it with its secret. Raises InvalidArgument, Conflict,
+    WebhookExists.
+    """
     name, url = check_name(name), check_url(url)
     held = list_webhooks(connection, repository_id)
     if any(each.name == name for each in held):
@@ -94,7 +96,7 @@ def check_name(text: str) -> str:
 
 
 def get(connection: Connection, repository_id: int, webhook_id: int) -> Webhook:
-    """Raises WebhookNotFound, also for another repository's."""
+    """Raises WebhookNotFound, also for another repository's webhook."""
     row = connection.execute(
         select(webhooks).where(
             webhooks.c.id == webhook_id, webhooks.c.repository_id == repository_id
@@ -121,7 +123,7 @@ def list_webhooks(connection: Connection, repository_id: int) -> list[Webhook]:
 
 
 def active_webhooks(connection: Connection, repository_id: int) -> list[Webhook]:
-    """Return those that may hear of a push: a removed collaborator's don't, and the log says so."""
+    """Return the webhooks that are on and whose holder has the right; log the stopped ones."""
     found = []
     for each in list_webhooks(connection, repository_id):
         if each.is_active and may_act(connection, each.creator, repository_id):
@@ -138,7 +140,7 @@ def count(connection: Connection, repository_id: int) -> int:
 
 
 def switch(connection: Connection, found: Webhook, *, on: bool, who: str = "") -> None:
-    """Who switches it on answers for it from then on."""
+    """Switch a webhook on or off; on, it acts in the name of `who` from then on."""
     more = {"creator": who} if on and who else {}
     _note(connection, found.repository_id, found.name, f"switched {'on' if on else 'off'}")
     connection.execute(
@@ -147,7 +149,7 @@ def switch(connection: Connection, found: Webhook, *, on: bool, who: str = "") -
 
 
 def renew_secret(connection: Connection, found: Webhook, sealer: Sealer) -> str:
-    """The new secret; deliveries under way are signed with it from their next attempt on."""
+    """Replace the secret and return it; waiting deliveries are signed with the new one."""
     secret = new_secret()
     connection.execute(
         update(webhooks).where(webhooks.c.id == found.id).values(secret=sealer.seal(secret))
@@ -156,6 +158,6 @@ def renew_secret(connection: Connection, found: Webhook, sealer: Sealer) -> str:
 
 
 def remove(connection: Connection, found: Webhook) -> None:
-    """With its deliveries, also those that wait."""
+    """Delete a webhook with all its deliveries, also waiting ones."""
     _note(connection, found.repository_id, found.name, "removed")
     connection.execute(delete(webhooks).where(webhooks.c.id == found.id))

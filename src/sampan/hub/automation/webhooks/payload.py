@@ -1,4 +1,4 @@
-"""What a webhook says: Docker Hub's payload, and the headers around it. Pure.
+"""A webhook's request: Docker Hub's payload, and its headers. Pure.
 
 X-Hub-Event          push, or test (the button)
 X-Hub-Delivery       the delivery's id: the same for every retry, so receivers can tell repeats
@@ -27,7 +27,7 @@ class Push:
 
 
 def payload_of(repository: Repository, push: Push, *, base_url: str, automated: bool) -> str:
-    """`automated`: a build source is linked. The callback address is legacy and empty."""
+    """Make the JSON that reports a push; `automated` says that a build source is linked."""
     path = repository.path
     shape: dict[str, Any] = {
         "push_data": {

@@ -58,7 +58,7 @@ async def save(visit: Visit) -> web.StreamResponse:
 
 
 async def send_confirmation(visit: Visit) -> web.StreamResponse:
-    """Once more."""
+    """Send the e-mail that confirms the account's address once more."""
     await visit.form()
     await ask_to_confirm(visit, visit.account())
     return visit.redirect("/settings", note="letter")

@@ -31,7 +31,7 @@ PER_PAGE = 50
 
 async def show(visit: Visit, *, collected: str = "", wrong: str = "") -> web.Response:
     visit.administrator()
-    values = await visit.read(_figures)
+    values = await visit.read(_read_figures)
     usage = await visit.services.workers.run(shutil.disk_usage, visit.services.root_path)
     return visit.render(
         "admin.html",
@@ -44,7 +44,7 @@ async def show(visit: Visit, *, collected: str = "", wrong: str = "") -> web.Res
     )
 
 
-def _figures(connection: Connection) -> dict[str, Any]:
+def _read_figures(connection: Connection) -> dict[str, Any]:
     def count(table: FromClause) -> int:
         return connection.execute(select(func.count()).select_from(table)).scalar_one()
 
@@ -89,7 +89,7 @@ async def show_users_page(
     given: Mapping[str, str] | None = None,
     made: Sequence[tuple[str, str]] = (),
 ) -> web.Response:
-    """`given` is what was typed for a new one; `made`: see organisations.py."""
+    """Show the accounts. `given` refills the form; `made` are new invitations' links."""
     visit.administrator()
     asked, words = visit.part(PER_PAGE), visit.query("filter")
     (found, count), invited = await visit.read(
@@ -134,7 +134,7 @@ async def add_user(visit: Visit) -> web.StreamResponse:
 
 
 async def change_user(visit: Visit) -> web.StreamResponse:
-    """Actions: admin, no-admin, on, off, remove; never on oneself. Asks before it removes."""
+    """Apply the form's action to another account: admin, no-admin, on, off or remove."""
     form, me = await visit.form(), visit.administrator()
     name, action = visit.text("name"), form.get("action", "")
     sure = form.get("sure") == "yes"

@@ -16,7 +16,7 @@ from sampan.hub.web.visit import Visit
 PER_PAGE = 50
 
 
-def _wanted(visit: Visit, namespace: str | None) -> Wanted:
+def _read_filter(visit: Visit, namespace: str | None) -> Wanted:
     return Wanted(
         namespace=namespace,
         action=visit.query("action"),
@@ -25,7 +25,7 @@ def _wanted(visit: Visit, namespace: str | None) -> Wanted:
     )
 
 
-async def _page(
+async def _render_entries(
     visit: Visit, template: str, wanted: Wanted, values: dict[str, Any]
 ) -> web.Response:
     asked = visit.part(PER_PAGE)
@@ -44,7 +44,9 @@ async def _page(
 
 async def show_all(visit: Visit) -> web.StreamResponse:
     visit.administrator()
-    return await _page(visit, "admin_audit.html", _wanted(visit, None), {"tab": "audit log"})
+    return await _render_entries(
+        visit, "admin_audit.html", _read_filter(visit, None), {"tab": "audit log"}
+    )
 
 
 async def show_namespace(visit: Visit) -> web.StreamResponse:
@@ -63,13 +65,13 @@ async def show_namespace(visit: Visit) -> web.StreamResponse:
         }
 
     values = await visit.read(work)
-    return await _page(visit, "activity.html", _wanted(visit, name), values)
+    return await _render_entries(visit, "activity.html", _read_filter(visit, name), values)
 
 
 async def download(visit: Visit) -> web.StreamResponse:
-    """All that the filter lets through, oldest first, a JSON object on each line."""
+    """Send all entries that match the filter, oldest first, as JSON lines."""
     visit.administrator()
-    wanted, last = _wanted(visit, None), 0
+    wanted, last = _read_filter(visit, None), 0
     response = web.StreamResponse(
         headers={
             "Content-Type": "application/x-ndjson",

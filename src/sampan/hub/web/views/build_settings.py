@@ -28,7 +28,7 @@ EMPTY_ROWS = 2
 
 
 def read_rules(form: Mapping[str, str]) -> list[Rule]:
-    """The rows of the editor that have a source, in order."""
+    """Read the rules from the editor's rows that have a source, in order."""
     found = []
     for row in range(200):
         if f"source-{row}" not in form:

@@ -30,7 +30,7 @@ _BASE = "/r/{namespace}/{repository}/builds"
 
 
 def took(build: Build) -> str:
-    """`1 min 12 s`; empty while it hasn't ended."""
+    """Format a build's duration like `1 min 12 s`; empty while it hasn't ended."""
     if build.started_ns is None or build.finished_ns is None:
         return ""
     seconds = max(0, build.finished_ns - build.started_ns) // SECOND_NS
@@ -38,11 +38,11 @@ def took(build: Build) -> str:
     return f"{minutes} min {rest} s" if minutes else f"{rest} s"
 
 
-def _path(repository: Repository, tail: str = "") -> str:
+def _make_path(repository: Repository, tail: str = "") -> str:
     return repository_path(repository, f"/builds{tail}")
 
 
-def _build(connection: Connection, visit: Visit, repository_id: int) -> Build:
+def _get_build(connection: Connection, visit: Visit, repository_id: int) -> Build:
     text = visit.text("id")
     if not (text.isascii() and text.isdecimal() and len(text) < 18):
         raise BuildNotFound
@@ -110,7 +110,7 @@ class BuildPages:
                 who=name_source_holder(seen, visit.caller),
                 sealer=self._automation.sealer,
             )
-            return _path(seen.repository, "/settings")
+            return _make_path(seen.repository, "/settings")
 
         try:
             path = await visit.write(work)
@@ -125,7 +125,7 @@ class BuildPages:
         def work(connection: Connection) -> str:
             seen = visit.demand(connection)
             made = start_builds(connection, seen.repository.id, kind, ref, who=who)
-            return _path(seen.repository, f"/{made[0]}" if len(made) == 1 else "")
+            return _make_path(seen.repository, f"/{made[0]}" if len(made) == 1 else "")
 
         try:
             path = await visit.write(work)
@@ -137,7 +137,7 @@ class BuildPages:
     async def show(self, visit: Visit) -> web.StreamResponse:
         def work(connection: Connection) -> dict[str, Any]:
             seen = visit.demand(connection)
-            build = _build(connection, visit, seen.repository.id)
+            build = _get_build(connection, visit, seen.repository.id)
             return {**frame(connection, visit, seen, "builds"), "build": build}
 
         values = await visit.read(work)
@@ -151,15 +151,17 @@ class BuildPages:
             visit.request,
             page,
             lambda offset, size: self._read(build.id, offset, size),
-            lambda: self._ended(visit, build.id),
+            lambda: self._describe_end(visit, build.id),
         )
 
     async def _read(self, build_id: int, offset: int = 0, size: int = 8 << 20) -> bytes:
         automation = self._automation
         return await automation.workers.run(automation.logs.read, build_id, offset, size)
 
-    async def _ended(self, visit: Visit, build_id: int) -> str:
-        """The note at the end of a page that was open meanwhile. Raises Gone."""
+    async def _describe_end(self, visit: Visit, build_id: int) -> str:
+        """Return the HTML note about a build's end, "" while it runs. Raises Gone if the right is
+        lost.
+        """
 
         def work(connection: Connection) -> Build:
             now = visit.again(connection)
@@ -179,10 +181,10 @@ class BuildPages:
         )
 
     async def show_log(self, visit: Visit) -> web.StreamResponse:
-        """The log alone, as text."""
+        """Send the build's log as plain text."""
 
         def work(connection: Connection) -> int:
-            return _build(connection, visit, visit.demand(connection).repository.id).id
+            return _get_build(connection, visit, visit.demand(connection).repository.id).id
 
         text = (await self._read(await visit.read(work))).decode("utf-8", "replace")
         return visit.done(web.Response(text=text, content_type="text/plain", charset="utf-8"))
@@ -192,9 +194,9 @@ class BuildPages:
 
         def work(connection: Connection) -> tuple[str, Build]:
             seen = visit.demand(connection)
-            build = _build(connection, visit, seen.repository.id)
+            build = _get_build(connection, visit, seen.repository.id)
             queue.request_cancel(connection, build)
-            return _path(seen.repository, f"/{build.id}"), build
+            return _make_path(seen.repository, f"/{build.id}"), build
 
         path, build = await visit.write(work)
         if build.state == State.RUNNING:
@@ -207,8 +209,8 @@ class BuildPages:
 
         def work(connection: Connection) -> str:
             seen = visit.demand(connection)
-            build = _build(connection, visit, seen.repository.id)
-            return _path(seen.repository, f"/{start_again(connection, build, who=who)}")
+            build = _get_build(connection, visit, seen.repository.id)
+            return _make_path(seen.repository, f"/{start_again(connection, build, who=who)}")
 
         path = await visit.write(work)
         self._automation.wake()

@@ -24,10 +24,10 @@ async def show(
 
 async def begin(visit: Visit) -> web.StreamResponse:
     await visit.form()
-    return await _setup_page(visit)
+    return await _show_setup(visit)
 
 
-async def _setup_page(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
+async def _show_setup(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Response:
     account, known = visit.account(), visit.services.second_step.codes
     secret = await visit.write(lambda connection: known.begin(connection, account))
     host = visit.services.registry_host(visit.request)
@@ -44,7 +44,7 @@ async def _setup_page(visit: Visit, *, status: int = 200, wrong: str = "") -> we
 
 
 def draw_code(secret: str, *, name: str, host: str) -> str:
-    """A QR code as an SVG image's address; what it says is what apps for codes understand."""
+    """Draw the QR code that authenticator apps scan, as the data URL of an SVG image."""
     import segno
 
     label = f"{quote(f'Sampan Hub {host}')}:{quote(name)}"
@@ -64,13 +64,13 @@ async def turn_on(visit: Visit) -> web.StreamResponse:
     try:
         made, changed = await visit.write(work)
     except WrongCode as error:
-        return await _setup_page(visit, status=400, wrong=error.message)
+        return await _show_setup(visit, status=400, wrong=error.message)
     session_id = await services.workers.run(services.logins.open_session, changed)
     return await show(visit.go_on(changed, session_id), made=tuple(made))
 
 
 async def change(visit: Visit) -> web.StreamResponse:
-    """New recovery codes, or none of it any more: both ask for a code."""
+    """Renew the recovery codes or turn codes off; both need a current code."""
     form, account = await visit.form(), visit.account()
     services, known = visit.services, visit.services.second_step.codes
     address = visit.request.remote or ""

@@ -48,7 +48,7 @@ class CompanyPages:
         return await self._send_there(visit, after=local_path(visit.query("next", "/")))
 
     async def begin_named(self, visit: Visit) -> web.StreamResponse:
-        """The same for somebody who has chosen what their new account is called."""
+        """Begin a sign-in for somebody who has chosen the name of their new account."""
         form = await visit.form()
         after = local_path(form.get("next", "/"))
         return await self._send_there(visit, after=after, name=form.get("account", "")[:NAME_MOST])
@@ -67,8 +67,10 @@ class CompanyPages:
         visit.keep(COOKIE, sealed, LIFE_S)
         return visit.leave(url)
 
-    def _journey(self, visit: Visit) -> Journey:
-        """Raises NotSignedIn: only the browser that went may come back."""
+    def _read_journey(self, visit: Visit) -> Journey:
+        """Open the state in the browser's cookie. Raises NotSignedIn if it doesn't fit the
+        answer.
+        """
         try:
             opened = self._sealer.open(visit.request.cookies.get(COOKIE, ""))
             journey = msgspec.json.decode(opened, type=Journey)
@@ -83,7 +85,7 @@ class CompanyPages:
         after = "/"
         visit.keep(COOKIE, "", 0)
         try:
-            journey = self._journey(visit)
+            journey = self._read_journey(visit)
             after = journey.after
             if refusal := visit.query("error_description") or visit.query("error"):
                 raise NotSignedIn(refusal)
@@ -125,7 +127,7 @@ class CompanyPages:
         return visit.redirect("/settings/codes", note="linked-company")
 
     async def change_link(self, visit: Visit) -> web.StreamResponse:
-        """Off to the provider to link the account, or the link away."""
+        """Unlink the account from the provider, or send the browser there to link it."""
         form, account = await visit.form(), visit.account()
         if form.get("action") != "unlink":
             return await self._send_there(visit, after="/settings/codes", account_id=account.id)
@@ -140,7 +142,7 @@ class CompanyPages:
         return visit.redirect("/settings/codes", note="saved")
 
     async def leave(self, visit: Visit) -> web.StreamResponse:
-        """Signed out here; whether there, too, is up to the person."""
+        """Offer to sign out at the provider too, after signing out here."""
         try:
             url = await self._provider.leave(visit.services.base_url(visit.request) + "/")
         except SampanError:
@@ -150,7 +152,7 @@ class CompanyPages:
         return visit.render("signed_out.html", url=url)
 
     async def end_sessions(self, visit: Visit) -> web.StreamResponse:
-        """The provider itself tells that somebody signed out there: no form, a signed token."""
+        """End the sessions that the provider's back-channel logout token names."""
         given = await visit.request.post()
         try:
             left = await self._provider.read_farewell(str(given.get("logout_token", "")))

@@ -1,4 +1,4 @@
-"""What is in images: the packages of one, with their known faults, and who has a package."""
+"""Pages of packages: an image's, with their vulnerabilities, and the search for a package."""
 
 from typing import Any
 

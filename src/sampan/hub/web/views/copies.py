@@ -54,7 +54,7 @@ async def add(visit: Visit) -> web.StreamResponse:
 
 
 async def change(visit: Visit) -> web.StreamResponse:
-    """Begin now, or remove."""
+    """Start or remove the copy that the form names."""
     form = await visit.form()
     visit.administrator()
     work = rules.remove if form.get("do") == "remove" else rules.run_now

@@ -20,10 +20,10 @@ from sampan.hub.web.visit import Visit
 async def show_new(visit: Visit) -> web.StreamResponse:
     private = visit.account().private_by_default
     values = {"namespace": visit.query("namespace"), "private": private}
-    return await _new_page(visit, values)
+    return await _render_new(visit, values)
 
 
-async def _new_page(
+async def _render_new(
     visit: Visit, values: dict[str, Any], *, status: int = 200, wrong: str = "", field: str = ""
 ) -> web.Response:
     account = visit.account()
@@ -58,15 +58,15 @@ async def create(visit: Visit) -> web.StreamResponse:
     except (InvalidArgument, AlreadyExists, Denied, NotFound) as error:
         shown = {**values, "private": private}
         field = getattr(error, "field", "name")
-        return await _new_page(visit, shown, status=400, wrong=error.message, field=field)
+        return await _render_new(visit, shown, status=400, wrong=error.message, field=field)
     return visit.redirect(repository_path(made), note="created")
 
 
 async def show_settings(visit: Visit) -> web.StreamResponse:
-    return await _settings_page(visit, {})
+    return await _render_settings(visit, {})
 
 
-async def _settings_page(
+async def _render_settings(
     visit: Visit, given: dict[str, str], *, status: int = 200, field: str = "", wrong: str = ""
 ) -> web.Response:
     def work(connection: Connection) -> dict[str, Any]:
@@ -103,7 +103,9 @@ async def save(visit: Visit) -> web.StreamResponse:
     try:
         seen = await visit.write(work)
     except BadName as error:
-        return await _settings_page(visit, form, status=400, field=error.field, wrong=error.message)
+        return await _render_settings(
+            visit, form, status=400, field=error.field, wrong=error.message
+        )
     return visit.redirect(repository_path(seen.repository, "/settings"), note="saved")
 
 
@@ -128,7 +130,9 @@ async def set_visibility(visit: Visit) -> web.StreamResponse:
     try:
         seen = await visit.write(work)
     except PrivateFull as error:
-        return await _settings_page(visit, {}, status=409, field="visibility", wrong=error.message)
+        return await _render_settings(
+            visit, {}, status=409, field="visibility", wrong=error.message
+        )
     return visit.redirect(repository_path(seen.repository, "/settings"), note="saved")
 
 
@@ -143,12 +147,12 @@ async def rename(visit: Visit) -> web.StreamResponse:
     try:
         renamed = await visit.write(work)
     except (BadName, AlreadyExists) as error:
-        return await _settings_page(visit, form, status=400, field="name", wrong=error.message)
+        return await _render_settings(visit, form, status=400, field="name", wrong=error.message)
     return visit.redirect(repository_path(renamed, "/settings"), note="renamed")
 
 
 async def transfer(visit: Visit) -> web.StreamResponse:
-    """To another account or organisation."""
+    """Give the repository to another account or organisation."""
     form = await visit.form()
 
     def work(connection: Connection) -> Repository:
@@ -165,12 +169,12 @@ async def transfer(visit: Visit) -> web.StreamResponse:
     try:
         found = await visit.write(work)
     except (NotFound, AlreadyExists, Denied) as error:
-        return await _settings_page(visit, form, status=400, field="owner", wrong=error.message)
+        return await _render_settings(visit, form, status=400, field="owner", wrong=error.message)
     return visit.redirect(repository_path(found, "/settings"), note="transferred")
 
 
 async def remove(visit: Visit) -> web.StreamResponse:
-    """The name must have been typed."""
+    """Delete the repository, if its name was typed to confirm."""
     form = await visit.form()
     confirmed = form.get("confirm", "")
 
@@ -183,13 +187,13 @@ async def remove(visit: Visit) -> web.StreamResponse:
     uploads = await visit.write(work)
     if uploads is None:
         wrong = "type the repository's name to remove it"
-        return await _settings_page(visit, {}, status=400, field="confirm", wrong=wrong)
+        return await _render_settings(visit, {}, status=400, field="confirm", wrong=wrong)
     await visit.services.drop_uploads(uploads)
     return visit.redirect("/", note="removed")
 
 
 async def remove_tags(visit: Visit) -> web.StreamResponse:
-    """First without `sure`: asks. The form names one tag or several (`tag` repeated)."""
+    """Remove the form's tags if `sure` is set; otherwise ask first."""
     form = await visit.form()
     given = await visit.request.post()
     names = [name for name in given.getall("tag", []) if isinstance(name, str)]

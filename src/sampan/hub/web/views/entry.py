@@ -44,7 +44,7 @@ async def login(visit: Visit) -> web.StreamResponse:
 
 
 def refuse(visit: Visit, page: str, error: SampanError, **values: str) -> web.Response:
-    """The form again, with what is wrong."""
+    """Show the form again with the error, and with the status that fits it."""
     status = 503 if isinstance(error, Unavailable) else 401
     status = 429 if isinstance(error, TooManyAttempts) else status
     wrong = f"{error.message}: {error.hint}" if error.hint else error.message
@@ -55,7 +55,7 @@ def refuse(visit: Visit, page: str, error: SampanError, **values: str) -> web.Re
 
 
 async def give_code(visit: Visit) -> web.StreamResponse:
-    """The second step of signing in."""
+    """Finish a sign-in with a two-factor code."""
     form, services = await visit.form(), visit.services
     ticket, after = form.get("ticket", ""), local_path(form.get("next", "/"))
     code, address = form.get("code", ""), visit.request.remote or ""
@@ -86,18 +86,18 @@ async def show_sign_up(visit: Visit) -> web.StreamResponse:
         return visit.redirect("/")
     invited = await _read_invitation(visit, visit.query("invitation"))
     email = invited.link.email if invited else ""
-    return _sign_up_page(visit, name="", email=email, invitation=visit.query("invitation"))
+    return _render_sign_up(visit, name="", email=email, invitation=visit.query("invitation"))
 
 
 async def _read_invitation(visit: Visit, secret: str) -> Invited | None:
-    """Raises SignUpClosed where nobody gets in without one, LinkOver."""
+    """Return the invitation with this secret, if given. Raises SignUpClosed, LinkOver."""
     if not secret:
         visit.services.sign_ups.check_open()
         return None
     return await visit.read(lambda connection: invitations.find(connection, secret))
 
 
-def _sign_up_page(visit: Visit, *, status: int = 200, **values: str) -> web.Response:
+def _render_sign_up(visit: Visit, *, status: int = 200, **values: str) -> web.Response:
     return visit.render("signup.html", status=status, **{"field_name": "", "wrong": "", **values})
 
 
@@ -130,7 +130,7 @@ async def sign_up(visit: Visit) -> web.StreamResponse:
     except (InvalidArgument, AlreadyExists) as error:
         field = getattr(error, "field", "name")
         given = {"name": name, "email": email, "invitation": secret}
-        return _sign_up_page(visit, status=400, field_name=field, wrong=error.message, **given)
+        return _render_sign_up(visit, status=400, field_name=field, wrong=error.message, **given)
     if not account.is_active:
         return visit.redirect("/login", note="approval")
     await visit.open_session(account)
@@ -140,7 +140,7 @@ async def sign_up(visit: Visit) -> web.StreamResponse:
 
 
 async def ask_to_confirm(visit: Visit, account: Account) -> None:
-    """A letter to the account's address, where there is a mail server."""
+    """E-mail the account a link that confirms its address, if the hub sends mail."""
     post = visit.services.post
     if post.is_on:
         post.count_caused(account.name)

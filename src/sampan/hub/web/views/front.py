@@ -23,10 +23,10 @@ async def home(visit: Visit) -> web.StreamResponse:
             lambda connection: catalog.search(connection, visit.caller, "", limit=6)
         )
         return visit.render("landing.html", repositories=found.repositories)
-    return await _dashboard(visit)
+    return await _show_dashboard(visit)
 
 
-async def _dashboard(visit: Visit) -> web.StreamResponse:
+async def _show_dashboard(visit: Visit) -> web.StreamResponse:
     account, asked = visit.account(), visit.part(_PER_PAGE)
     words = visit.query("filter")
 
@@ -62,7 +62,7 @@ async def explore(visit: Visit) -> web.StreamResponse:
 
 
 async def namespace(visit: Visit) -> web.StreamResponse:
-    """`/u/NAME`: an account's public page, or an organisation's."""
+    """Show the public page of an account or organisation."""
     name, asked = visit.text("name"), visit.part(_PER_PAGE)
 
     def work(connection: Connection) -> dict[str, Any]:

@@ -46,7 +46,7 @@ def _note(form: dict[str, str]) -> str:
 async def _change(
     visit: Visit, form: dict[str, str], organisation: Organisation | None
 ) -> Sequence[tuple[str, str]]:
-    """Withdraws one, or invites; returns the links that nobody was sent, with their addresses."""
+    """Withdraw an invitation or invite people; return address and link of those not mailed."""
     if withdrawn := form.get("withdraw"):
         await visit.write(lambda c: invitations.withdraw(c, withdrawn, organisation))
         return ()

@@ -1,7 +1,6 @@
-"""Where the links of letters lead: a new password, a confirmed address; and asking for one.
+"""Pages behind links in e-mails: set a new password, confirm an address; and asking for a link.
 
-Opening a link changes nothing, since mail programs look at links by themselves: its page has a
-button that does.
+Opening a link changes nothing, since mail programs open links by themselves: its page has a button.
 """
 
 from aiohttp import web
@@ -22,7 +21,7 @@ async def show_forgot(visit: Visit) -> web.StreamResponse:
 
 
 async def forgot(visit: Visit) -> web.StreamResponse:
-    """The same answer whether there is such an account or not."""
+    """E-mail a link for a new password; the answer doesn't reveal whether the account exists."""
     form, post = await visit.form(), visit.services.post
     if not post.is_on:
         raise Unsupported("this hub sends no mail: an administrator can set a new password")

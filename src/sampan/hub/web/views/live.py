@@ -22,7 +22,7 @@ Read = Callable[[int, int], Awaitable[bytes]]
 
 
 class Gone(Exception):
-    """The one who looks may not look any longer."""
+    """The visitor has lost the right to see the log."""
 
 
 async def stream_log(
@@ -31,8 +31,10 @@ async def stream_log(
     read: Read,
     ended: Callable[[], Awaitable[str]],
 ) -> web.StreamResponse:
-    """`ended` gives the fragment for the page's end (HTML), "" as long as there is none; it raises
-    Gone for who may not look any longer."""
+    """Send a page whose log grows until the build ends.
+
+    `ended` returns the HTML for the page's end, or "" while there is none, and may raise Gone.
+    """
     before, _, rest = (rendered.text or "").partition(LOG_MARK)
     middle, _, after = rest.partition(END_MARK)
     response = web.StreamResponse(status=rendered.status, headers=rendered.headers)
@@ -44,7 +46,7 @@ async def stream_log(
     await response.write(before.encode())
     last = ""
     try:
-        async for text, end in _pieces(read, ended):
+        async for text, end in _read_pieces(read, ended):
             last = end
             if text:
                 await response.write(str(escape(text)).encode())
@@ -55,7 +57,7 @@ async def stream_log(
     return response
 
 
-async def _pieces(
+async def _read_pieces(
     read: Read, ended: Callable[[], Awaitable[str]]
 ) -> AsyncIterator[tuple[str, str]]:
     decoder = codecs.getincrementaldecoder("utf-8")("replace")

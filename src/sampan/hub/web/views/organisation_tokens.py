@@ -40,7 +40,7 @@ async def show(visit: Visit, *, status: int = 200, wrong: str = "", made: str = 
 
 
 async def create(visit: Visit) -> web.StreamResponse:
-    """Answers the page itself: the token's value is in no other answer, ever."""
+    """Create a token and show its value, which no later page does."""
     form = await visit.form()
     scope = Scope.WRITE if form.get("scope") == Scope.WRITE.value else Scope.READ
 
@@ -64,7 +64,7 @@ async def create(visit: Visit) -> web.StreamResponse:
 
 
 async def _change(visit: Visit, token_id: str, **changes: Any) -> Organisation:
-    """Without changes the token goes."""
+    """Change a token, or without `changes` revoke it; return its organisation."""
 
     def work(connection: Connection) -> Organisation:
         found, _ = enter(connection, visit, as_owner=True)

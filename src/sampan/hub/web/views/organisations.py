@@ -31,7 +31,9 @@ def read_answer(form: dict[str, str]) -> Answer:
 def ask(
     visit: Visit, form: dict[str, str], error: WouldStop, title: str, path: str
 ) -> web.Response:
-    """Answer with the list and the same form once more, whose buttons say what becomes of it."""
+    """Ask what becomes of the webhooks and builds that a change would stop, by the same form
+    again.
+    """
     given = {name: value for name, value in form.items() if name != TOKEN_FIELD}
     return visit.render(
         "handover.html",
@@ -46,7 +48,7 @@ def ask(
 def enter(
     connection: Connection, visit: Visit, *, as_owner: bool = False
 ) -> tuple[Organisation, bool]:
-    """See organisations.enter. Raises SignInNeeded, too."""
+    """Call organisations.enter for the path's organisation. Also raises SignInNeeded."""
     visit.account()
     return organisations.enter(connection, visit.caller, visit.text("name"), as_owner=as_owner)
 
@@ -86,7 +88,7 @@ async def show_members_page(
     name: str = "",
     made: Sequence[tuple[str, str]] = (),
 ) -> web.Response:
-    """`made`: addresses that were invited just now, and the links to hand over."""
+    """Show the members; `made` are the addresses and links of new invitations."""
 
     def work(connection: Connection) -> dict[str, Any]:
         found, owns = enter(connection, visit)
@@ -173,7 +175,7 @@ async def save(visit: Visit) -> web.StreamResponse:
 
 
 async def set_codes(visit: Visit) -> web.StreamResponse:
-    """Whether its people need two-factor codes."""
+    """Set whether the organisation's members need two-factor codes."""
     form, account = await visit.form(), visit.account()
 
     def work(connection: Connection) -> str:

@@ -24,7 +24,7 @@ SORTS = {"newest": "Newest", "oldest": "Oldest", "name": "A to Z", "-name": "Z t
 
 @dataclass(frozen=True, slots=True)
 class Tab:
-    """`tail` follows the repository's address."""
+    """A tab of a repository's page, shown to those with the right `needs`; `tail` ends its path."""
 
     key: str
     title: str
@@ -48,7 +48,7 @@ def tabs_for(seen: Seen, tabs: tuple[Tab, ...] = REPOSITORY_TABS) -> list[Tab]:
 
 
 def frame(connection: Connection, visit: Visit, seen: Seen, tab: str) -> dict[str, Any]:
-    """What the head of every page of a repository needs."""
+    """Return the template values for the head and tabs of a repository's pages."""
     return {
         "seen": seen,
         "repository": seen.repository,
@@ -64,7 +64,7 @@ def frame(connection: Connection, visit: Visit, seen: Seen, tab: str) -> dict[st
 
 
 def shown_name(seen: Seen) -> str:
-    """As in `docker pull`: without `library/`."""
+    """Return the repository's name as `docker pull` takes it: without `library/`."""
     found = seen.repository
     return found.name if found.namespace == "library" else found.path
 
@@ -135,14 +135,14 @@ async def show_tag(visit: Visit) -> web.StreamResponse:
     steps: list[Step] = []
     if isinstance(image, tags.Image):
         services = visit.services
-        config = await services.workers.run(_config, services.storage, image.config_digest)
+        config = await services.workers.run(_read_config, services.storage, image.config_digest)
         steps = history(config, image.layers)
     knows_faults = visit.services.faults is not None
     return visit.render("tag.html", steps=steps, knows_faults=knows_faults, **values)
 
 
-def _config(storage: StorageDriver, digest: str) -> bytes:
-    """The image's config; empty where there is none to read (other artifacts, damage)."""
+def _read_config(storage: StorageDriver, digest: str) -> bytes:
+    """Read an image's config; empty if it is missing, too large or damaged."""
     size = storage.find_size(digest) if digest else None
     if not size or size > CONFIG_MOST_BYTES:
         return b""

@@ -34,7 +34,7 @@ def read_rule(form: dict[str, str]) -> Retention:
 
 
 def show_rule(rule: Retention | None) -> dict[str, str]:
-    """As it is in the form."""
+    """Return the form's fields for a rule."""
     if rule is None:
         return dict.fromkeys((*NUMBERS, *PATTERNS), "")
     shown = {name: str(getattr(rule, name) or "") for name in NUMBERS}
@@ -42,11 +42,12 @@ def show_rule(rule: Retention | None) -> dict[str, str]:
 
 
 def is_seen(form: dict[str, str], rule: Retention) -> bool:
-    """Return whether the page that this form was on showed what the rule does."""
+    """Return whether the form saves the very rule that its page has previewed."""
     return form.get("action") == "save" and form.get("seen") == write_seen(rule)
 
 
 def write_seen(rule: Retention) -> str:
+    """Encode a previewed rule for the form's hidden field."""
     return msgspec.json.encode(rule).decode()
 
 
@@ -95,7 +96,7 @@ async def save_immutable(visit: Visit) -> web.StreamResponse:
 
 
 async def save_retention(visit: Visit) -> web.StreamResponse:
-    """Buttons: preview, save, remove."""
+    """Preview, save or remove the rule; a rule is saved only after its preview."""
     form = await visit.form()
     action = form.get("action", "")
     try:

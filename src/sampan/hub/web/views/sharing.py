@@ -1,4 +1,4 @@
-"""Who else may use a repository: collaborators, and teams where an organisation owns it."""
+"""Pages that share a repository with collaborators and, in an organisation, with teams."""
 
 from typing import Any
 
@@ -46,7 +46,7 @@ async def set_person(visit: Visit) -> web.StreamResponse:
     def work(connection: Connection) -> str:
         seen = visit.demand(connection)
         account = users.get(connection, name)
-        role = _role(form.get("role", ""))
+        role = _parse_role(form.get("role", ""))
         teams.set_collaborator(connection, seen.repository.id, account, role)
         return repository_path(seen.repository, "/collaborators")
 
@@ -66,14 +66,14 @@ async def set_team(visit: Visit) -> web.StreamResponse:
         if found is None:
             raise NotFound("teams belong to organisations")
         team = teams.get(connection, found, form.get("team", ""))
-        teams.set_team_role(connection, seen.repository.id, team, _role(form.get("role", "")))
+        teams.set_team_role(connection, seen.repository.id, team, _parse_role(form.get("role", "")))
         return repository_path(seen.repository, "/collaborators")
 
     return visit.redirect(await visit.write(work), note="saved")
 
 
-def _role(text: str) -> Role | None:
-    """None takes the role away."""
+def _parse_role(text: str) -> Role | None:
+    """Parse a role; "none" gives None, which removes the role."""
     if text == "none":
         return None
     try:

@@ -37,7 +37,7 @@ async def show(visit: Visit, *, status: int = 200, wrong: str = "", made: str = 
 
 
 async def create(visit: Visit) -> web.StreamResponse:
-    """Answers the page itself: the token's value is in no other answer, ever."""
+    """Create a token and show its value, which no later page does."""
     form, account = await visit.form(), visit.account()
     try:
         expires_ns = end_ns(form.get("life", ""))
@@ -46,7 +46,7 @@ async def create(visit: Visit) -> web.StreamResponse:
                 connection,
                 account.id,
                 label=form.get("label", ""),
-                scope=_scope(form.get("scope", "")),
+                scope=_parse_scope(form.get("scope", "")),
                 expires_ns=expires_ns,
                 repositories=form.get("repositories", "").split(),
             )
@@ -62,7 +62,7 @@ def end_ns(days: str) -> int | None:
     return now_ns() + int(days) * DAY_NS if days else None
 
 
-def _scope(text: str) -> Scope:
+def _parse_scope(text: str) -> Scope:
     try:
         return Scope(text)
     except ValueError:

@@ -26,21 +26,21 @@ DELIVERIES_PER_PAGE = 20
 _BASE = "/r/{namespace}/{repository}/webhooks"
 
 
-def _path(repository: Repository, found: Webhook | None = None, tail: str = "") -> str:
+def _make_path(repository: Repository, found: Webhook | None = None, tail: str = "") -> str:
     return repository_path(repository, f"/webhooks/{found.id}{tail}" if found else "/webhooks")
 
 
-def _number(visit: Visit, name: str) -> int:
+def _read_number(visit: Visit, name: str) -> int:
     text = visit.text(name)
     if not (text.isascii() and text.isdecimal() and len(text) < 18):
         raise WebhookNotFound
     return int(text)
 
 
-def _found(connection: Connection, visit: Visit) -> tuple[dict[str, Any], Webhook]:
-    """What the page's head needs, and the webhook of the path."""
+def _get_webhook(connection: Connection, visit: Visit) -> tuple[dict[str, Any], Webhook]:
+    """Return the template values of the page's head, and the webhook in the path."""
     seen = visit.demand(connection)
-    found = hooks.get(connection, seen.repository.id, _number(visit, "id"))
+    found = hooks.get(connection, seen.repository.id, _read_number(visit, "id"))
     return frame(connection, visit, seen, "webhooks"), found
 
 
@@ -124,7 +124,7 @@ class WebhookPages:
         asked = visit.part(DELIVERIES_PER_PAGE)
 
         def work(connection: Connection) -> dict[str, Any]:
-            values, found = _found(connection, visit)
+            values, found = _get_webhook(connection, visit)
             listed, count = deliveries.list_deliveries(
                 connection, found.id, limit=asked.size, offset=asked.offset
             )
@@ -147,19 +147,19 @@ class WebhookPages:
         form = await visit.form()
 
         def work(connection: Connection) -> str:
-            values, found = _found(connection, visit)
+            values, found = _get_webhook(connection, visit)
             who = name_webhook_holder(values["seen"], visit.caller)
             hooks.switch(connection, found, on=form.get("on") == "yes", who=who)
-            return _path(values["repository"], found)
+            return _make_path(values["repository"], found)
 
         return visit.redirect(await visit.write(work), note="saved")
 
     async def renew_secret(self, visit: Visit) -> web.StreamResponse:
-        """Answers the page itself: the secret is in no other answer."""
+        """Replace the secret and show it, which no later page does."""
         await visit.form()
 
         def work(connection: Connection) -> str:
-            _, found = _found(connection, visit)
+            _, found = _get_webhook(connection, visit)
             return hooks.renew_secret(connection, found, self._automation.sealer)
 
         return await self.show(visit, secret=await visit.write(work))
@@ -168,9 +168,9 @@ class WebhookPages:
         await visit.form()
 
         def work(connection: Connection) -> str:
-            values, found = _found(connection, visit)
+            values, found = _get_webhook(connection, visit)
             hooks.remove(connection, found)
-            return _path(values["repository"])
+            return _make_path(values["repository"])
 
         return visit.redirect(await visit.write(work), note="removed")
 
@@ -179,9 +179,9 @@ class WebhookPages:
         base, who = self._automation.settings.base_url, visit.account().name
 
         def work(connection: Connection) -> str:
-            values, found = _found(connection, visit)
+            values, found = _get_webhook(connection, visit)
             made = deliveries.add_test(connection, found, who, base)
-            return _path(values["repository"], found, f"/deliveries/{made}")
+            return _make_path(values["repository"], found, f"/deliveries/{made}")
 
         path = await visit.write(work)
         self._automation.wake()
@@ -189,7 +189,7 @@ class WebhookPages:
 
     async def show_delivery(self, visit: Visit) -> web.StreamResponse:
         def work(connection: Connection) -> dict[str, Any]:
-            values, found = _found(connection, visit)
+            values, found = _get_webhook(connection, visit)
             delivery = deliveries.get(connection, found.id, visit.text("delivery"))
             attempts = deliveries.list_attempts(connection, [delivery.id])[delivery.id]
             payload = msgspec.json.format(delivery.payload, indent=2)
@@ -207,10 +207,10 @@ class WebhookPages:
         await visit.form()
 
         def work(connection: Connection) -> str:
-            values, found = _found(connection, visit)
+            values, found = _get_webhook(connection, visit)
             delivery = deliveries.get(connection, found.id, visit.text("delivery"))
             made = deliveries.replay(connection, delivery)
-            return _path(values["repository"], found, f"/deliveries/{made}")
+            return _make_path(values["repository"], found, f"/deliveries/{made}")
 
         path = await visit.write(work)
         self._automation.wake()
