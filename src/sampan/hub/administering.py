@@ -14,11 +14,18 @@ from functools import partial
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, SampanError
-from sampan.hub.accounts import codes, invitations, organisation_tokens, organisations, plans, users
+from sampan.hub.accounts import (
+    invitations,
+    organisation_tokens,
+    organisations,
+    quota_settings,
+    two_factor,
+    users,
+)
 from sampan.hub.accounts.limits import make_limits
 from sampan.hub.accounts.names import check_password
 from sampan.hub.accounts.passwords import Passwords
-from sampan.hub.accounts.permissions import OrgRole, Scope
+from sampan.hub.accounts.permissions import OrgRole, TokenScope
 from sampan.hub.automation.handover import Answer, Automated, change_member, change_rights
 from sampan.hub.commands.verbs import (
     Action,
@@ -32,15 +39,15 @@ from sampan.hub.commands.verbs import (
 )
 from sampan.hub.company import people
 from sampan.hub.config import (
-    BadUsage,
+    BadHubUsage,
     Config,
     build,
     check_hub_exists,
-    duration_s,
     make_parser,
-    size_bytes,
+    parse_duration_s,
+    parse_size,
 )
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.tables import open_database
 from sampan.lib.workers import Workers
 
@@ -102,7 +109,10 @@ def make_organisation_parser(show: Show = show_plainly) -> argparse.ArgumentPars
     add_flag("label", metavar="DESCRIPTION", help="what will use the token")
     add_flag("--push", action="store_true", help="allow pushes (default: only pulls)")
     add_flag(
-        "--ends", type=duration_s, metavar="TIME", help="expire after, like 90d (default: never)"
+        "--ends",
+        type=parse_duration_s,
+        metavar="TIME",
+        help="expire after, like 90d (default: never)",
     )
     add_flag("--repository", action="append", default=[], metavar="NAME",
              help="limit it to these repositories; * for any characters (repeatable)")  # fmt: skip
@@ -134,9 +144,9 @@ def _add_take_over(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _invite(given: argparse.Namespace, database: Database) -> None:
+def _invite(given: argparse.Namespace, database: HubDatabase) -> None:
     if given.team and not given.org:
-        raise BadUsage("--team needs --org")
+        raise BadHubUsage("--team needs --org")
     base = build(given).url
 
     def work(connection: Connection) -> list[str]:
@@ -152,7 +162,7 @@ def _parse_quota(text: str) -> int | None:
     """Parse a quota into its value in the table of namespaces."""
     if text == "default":
         return None
-    return plans.UNLIMITED if text == "unlimited" else size_bytes(text)
+    return quota_settings.UNLIMITED if text == "unlimited" else parse_size(text)
 
 
 def run(parser: argparse.ArgumentParser, words: list[str]) -> int:
@@ -164,7 +174,7 @@ def run(parser: argparse.ArgumentParser, words: list[str]) -> int:
             given.action(given, database)
         finally:
             database.close()
-    except BadUsage as error:
+    except BadHubUsage as error:
         sys.stderr.write(f"{error.message}\n")
         return EXIT_USAGE
     except SampanError as error:
@@ -191,11 +201,11 @@ def _read_password(given: argparse.Namespace) -> str:
         if getpass.getpass("Again: ") != text:
             raise InvalidArgument("the two passwords differ")
     else:
-        raise BadUsage("no terminal to ask for the password: use --password-stdin")
+        raise BadHubUsage("no terminal to ask for the password: use --password-stdin")
     return check_password(text, name=given.name)
 
 
-def _list_users(given: argparse.Namespace, database: Database) -> None:
+def _list_users(given: argparse.Namespace, database: HubDatabase) -> None:
     found, _ = database.read_now(lambda connection: users.list_accounts(connection, limit=10**6))
     columns: Columns = {
         "Name": ("NAME", lambda account: account.name),
@@ -206,7 +216,7 @@ def _list_users(given: argparse.Namespace, database: Database) -> None:
     print_items(given, columns, found)
 
 
-def _list_organisations(given: argparse.Namespace, database: Database) -> None:
+def _list_organisations(given: argparse.Namespace, database: HubDatabase) -> None:
     def work(connection: Connection) -> list[tuple[str, str]]:
         found = []
         for each in organisations.list_organisations(connection):
@@ -222,9 +232,9 @@ def _list_organisations(given: argparse.Namespace, database: Database) -> None:
     print_items(given, columns, database.read_now(work))
 
 
-def _make_token(given: argparse.Namespace, database: Database) -> None:
+def _make_token(given: argparse.Namespace, database: HubDatabase) -> None:
     paths = [f"{given.name}/{each}" for each in given.repository or ["*"]]
-    limits = make_limits(paths, Scope.WRITE if given.push else Scope.READ)
+    limits = make_limits(paths, TokenScope.WRITE if given.push else TokenScope.READ)
     expires_ns = time.time_ns() + given.ends * 10**9 if given.ends else None
 
     def work(connection: Connection) -> str:
@@ -236,14 +246,14 @@ def _make_token(given: argparse.Namespace, database: Database) -> None:
     sys.stdout.write(f"{database.write_now(work)}\n")
 
 
-def _add_user(given: argparse.Namespace, database: Database) -> None:
+def _add_user(given: argparse.Namespace, database: HubDatabase) -> None:
     hashed = Passwords().hash(_read_password(given))
     values = {"password_hash": hashed, "email": given.email, "is_admin": given.admin}
     database.write_now(lambda connection: users.create(connection, given.name, **values))
     sys.stdout.write(f"{given.name}\n")
 
 
-def _set_password(given: argparse.Namespace, database: Database) -> None:
+def _set_password(given: argparse.Namespace, database: HubDatabase) -> None:
     hashed = Passwords().hash(_read_password(given))
     database.write_now(lambda c: users.set_password(c, users.get(c, given.name).id, hashed))
     sys.stdout.write(f"{given.name}\n")
@@ -251,7 +261,7 @@ def _set_password(given: argparse.Namespace, database: Database) -> None:
 
 @make_action
 def _turn_codes_off(connection: Connection, given: argparse.Namespace) -> None:
-    codes.turn_off(connection, users.get(connection, given.name))
+    two_factor.turn_off(connection, users.get(connection, given.name))
 
 
 @make_action
@@ -268,7 +278,7 @@ def _remove_user(connection: Connection, given: argparse.Namespace) -> None:
 @make_action
 def _set_quota(connection: Connection, given: argparse.Namespace) -> None:
     found = organisations.find(connection, given.name) or users.get(connection, given.name)
-    plans.set_quota(connection, found.id, given.quota)
+    quota_settings.set_quota(connection, found.id, given.quota)
 
 
 @make_action
@@ -288,7 +298,7 @@ def _require_codes(connection: Connection, given: argparse.Namespace) -> None:
     _print_stopped(change_rights(connection, change, given.automation, namespace_id=found.id))
 
 
-def _set_member(given: argparse.Namespace, database: Database) -> None:
+def _set_member(given: argparse.Namespace, database: HubDatabase) -> None:
     def work(connection: Connection) -> list[Automated]:
         found = organisations.get(connection, given.name)
         role = None if given.role == NOT_A_MEMBER else OrgRole(given.role)

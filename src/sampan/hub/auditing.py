@@ -6,12 +6,12 @@ import time
 from functools import partial
 
 from sampan.hub import administering
-from sampan.hub.audit.entries import ACTIONS, Wanted, list_after
+from sampan.hub.audit.entries import ACTIONS, AuditFilter, list_after
 from sampan.hub.commands.verbs import (
     set_action,
 )
-from sampan.hub.config import duration_s, make_parser
-from sampan.hub.db.engine import Database
+from sampan.hub.config import make_parser, parse_duration_s
+from sampan.hub.db.engine import HubDatabase
 
 LOOK_EVERY_S = 1.0
 
@@ -25,7 +25,7 @@ def make_audit_parser() -> argparse.ArgumentParser:
     found = make_parser("sampan hub audit", "Print the audit log, a JSON object on each line")
     set_action(found, _print)
     found.add_argument(
-        "--since", type=duration_s, default=0, metavar="TIME", help="look back, like 24h"
+        "--since", type=parse_duration_s, default=0, metavar="TIME", help="look back, like 24h"
     )
     found.add_argument("--action", dest="what", choices=list(ACTIONS), metavar="ACTION",
         default="", help="only this action, like repo.tag.push")  # fmt: skip
@@ -35,9 +35,9 @@ def make_audit_parser() -> argparse.ArgumentParser:
     return found
 
 
-def _print(given: argparse.Namespace, database: Database) -> None:
+def _print(given: argparse.Namespace, database: HubDatabase) -> None:
     since_ns = time.time_ns() - given.since * 10**9 if given.since else 0
-    wanted = Wanted(given.name, action=given.what, actor=given.actor, from_ns=since_ns)
+    wanted = AuditFilter(given.name, action=given.what, actor=given.actor, from_ns=since_ns)
     last = 0
     while True:
         found = database.read_now(partial(list_after, wanted=wanted, after=last))

@@ -3,23 +3,23 @@
 import os
 from pathlib import Path
 
-from sampan.hub.accounts.permissions import Scope
+from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.scopes import PULL, PUSH, REPOSITORY, Grant
 from sampan.hub.accounts.signing import Signer
-from sampan.hub.accounts.users import Caller
+from sampan.hub.accounts.users import Principal
 from sampan.hub.auth.access import SERVICE
 from sampan.hub.automation.addresses import parse_network
 from sampan.hub.automation.sealing import load_sealer
 from sampan.hub.automation.service import Automation, AutomationSettings
 from sampan.hub.config import Config
 from sampan.hub.copying.runner import Runner
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.proxies import read_proxies
 from sampan.lib.workers import Workers
 
 
 def make_automation(
-    config: Config, database: Database, workers: Workers, signer: Signer
+    config: Config, database: HubDatabase, workers: Workers, signer: Signer
 ) -> Automation:
     """Blocks. Raises InvalidArgument for settings that can't be used."""
     settings = AutomationSettings(
@@ -46,19 +46,19 @@ class _BuildTokens:
     def __init__(self, signer: Signer) -> None:
         self._signer = signer
 
-    def to_pull(self, caller: Caller, life_s: int) -> str:
+    def to_pull(self, caller: Principal, life_s: int) -> str:
         return self._signer.refresh_token(
-            caller.name, scope=Scope.READ, stamp=caller.stamp, life_s=life_s
+            caller.name, scope=TokenScope.READ, stamp=caller.stamp, life_s=life_s
         )
 
-    def to_push(self, caller: Caller, repository: str, life_s: int) -> str:
+    def to_push(self, caller: Principal, repository: str, life_s: int) -> str:
         grant = Grant(REPOSITORY, repository, (PULL, PUSH))
         return self._signer.registry_token(
             caller.name, SERVICE, [grant], life_s=life_s, token_id=caller.token_id
         )
 
 
-def make_copies(config: Config, database: Database, signer: Signer) -> Runner:
+def make_copies(config: Config, database: HubDatabase, signer: Signer) -> Runner:
     """Make the runner of copies to and from other registries."""
 
     def make_token(account: str, repository: str, actions: str) -> str:

@@ -5,8 +5,8 @@ import sys
 
 from sampan.hub import administering
 from sampan.hub.config import add_storage_flags, build, make_parser
-from sampan.hub.db.engine import Database
-from sampan.hub.ground import make_collector, open_storage
+from sampan.hub.db.engine import HubDatabase
+from sampan.hub.resources import make_collector, open_storage
 from sampan.lib import log as logs
 
 
@@ -23,7 +23,7 @@ def entry(words: list[str]) -> int:
     return administering.run(make_gc_parser(), words)
 
 
-def _collect(given: argparse.Namespace, database: Database) -> None:
+def _collect(given: argparse.Namespace, database: HubDatabase) -> None:
     config = build(given)
     logs.configure(config.log_level)
     collector = make_collector(config, database, open_storage(config))

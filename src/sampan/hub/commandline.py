@@ -24,7 +24,7 @@ def list_flags(words: list[str]) -> list[tuple[str, str]]:
         "rules": ruling.make_rules_parser,
         "user": administering.make_user_parser,
     }
-    parser = makers.get(words[0] if words else "", config.parser)()
+    parser = makers.get(words[0] if words else "", config.make_hub_parser)()
     for word in words[1:2]:
         for action in parser._actions:  # noqa: SLF001 - argparse has no other way to ask
             if isinstance(action, argparse._SubParsersAction):  # noqa: SLF001 - as above

@@ -14,10 +14,10 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from sampan.errors import InvalidArgument, NotFound
-from sampan.hub.accounts.plans import Plan
+from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.accounts.signup import CLOSED, OPEN, SIGN_UP
-from sampan.hub.company.settings import FILE, Logins, load_logins
-from sampan.hub.db.engine import default_url
+from sampan.hub.company.settings import FILE, LoginSettings, load_logins
+from sampan.hub.db.engine import make_default_url
 from sampan.hub.mirror.settings import Upstream, add_credentials, parse_upstreams
 from sampan.lib.dataclass import dataclass, fields
 from sampan.lib.log import LEVELS
@@ -57,7 +57,7 @@ class HelpText(argparse.RawDescriptionHelpFormatter):
         super().start_section(_HEADINGS.get(heading or "", heading))
 
 
-class BadUsage(InvalidArgument):
+class BadHubUsage(InvalidArgument):
     """The command line is wrong (exit status 125)."""
 
 
@@ -135,14 +135,14 @@ class Config:
         return add_credentials(found, Path(file)) if file else found
 
     @property
-    def login_settings(self) -> Logins:
+    def login_settings(self) -> LoginSettings:
         """The content of logins.toml, read anew. Raises InvalidArgument."""
         path = Path(self.logins) if self.logins else self.root / FILE
         return load_logins(path, must_exist=bool(self.logins))
 
     @property
-    def plan(self) -> Plan:
-        return Plan(
+    def plan(self) -> DefaultQuotas:
+        return DefaultQuotas(
             private_repositories=self.private_repositories_per_account,
             account_bytes=self.account_quota or None,
             organisation_bytes=self.organisation_quota or None,
@@ -154,10 +154,10 @@ class Config:
 
     @property
     def database(self) -> str:
-        return self.database_url or default_url(self.root)
+        return self.database_url or make_default_url(self.root)
 
 
-def duration_s(text: str) -> int:
+def parse_duration_s(text: str) -> int:
     """Parse a duration like `90`, `90s`, `15m`, `24h` or `7d` into seconds."""
     number, unit = (text[:-1], text[-1]) if text[-1:] in UNITS_S else (text, "s")
     if not (number.isascii() and number.isdecimal()):
@@ -165,7 +165,7 @@ def duration_s(text: str) -> int:
     return int(number) * UNITS_S[unit]
 
 
-def size_bytes(text: str) -> int:
+def parse_size(text: str) -> int:
     """Parse a size like `500m` or `20g`, in binary units."""
     try:
         return parse_size_bytes(text)
@@ -181,7 +181,7 @@ def count(text: str) -> int:
 
 class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> None:  # type: ignore[override]  # argparse would end the process
-        raise BadUsage(f"{self.prog}: {message}\nRun '{self.prog} --help' for more information")
+        raise BadHubUsage(f"{self.prog}: {message}\nRun '{self.prog} --help' for more information")
 
 
 def make_parser(
@@ -199,7 +199,7 @@ def make_parser(
     )
 
 
-def parser() -> argparse.ArgumentParser:
+def make_hub_parser() -> argparse.ArgumentParser:
     found = make_parser("sampan hub", ABOUT, "sampan hub [COMMAND] --root DIR [OPTIONS]")
     add = found.add_argument
     add_storage_flags(found)
@@ -214,9 +214,9 @@ def parser() -> argparse.ArgumentParser:
     add("--tls-key", metavar="FILE", help="private key (PEM)")
     _add_account_flags(found)
     add("--private-by-default", action="store_true", help="a push creates private repositories")
-    add("--gc-interval", dest="gc_interval_s", type=duration_s, metavar="TIME",
+    add("--gc-interval", dest="gc_interval_s", type=parse_duration_s, metavar="TIME",
         help="time between garbage collections (default 1h; 0: none)")  # fmt: skip
-    add("--audit-age", dest="audit_age_s", type=duration_s, metavar="TIME",
+    add("--audit-age", dest="audit_age_s", type=parse_duration_s, metavar="TIME",
         help="how long the audit log goes back (default 365d; 0: for ever)")  # fmt: skip
     add("--known-faults", metavar="PATH",
         help="vulnerability reports (OSV): a folder or an archive")  # fmt: skip
@@ -235,9 +235,9 @@ def _add_account_flags(found: argparse.ArgumentParser) -> None:
     add("--sign-ups-per-hour", type=count, metavar="N",
         help="new accounts from one address (default 10; 0: any number)")  # fmt: skip
     add_logins_flag(found)
-    add("--account-quota", type=size_bytes, metavar="SIZE",
+    add("--account-quota", type=parse_size, metavar="SIZE",
         help="storage of an account, like 20g (default 0: unlimited)")  # fmt: skip
-    add("--organisation-quota", type=size_bytes, metavar="SIZE",
+    add("--organisation-quota", type=parse_size, metavar="SIZE",
         help="storage of an organisation (default 0: unlimited)")  # fmt: skip
     add("--private-repositories-per-account", type=count, metavar="N",
         help="private repositories of an account or organisation (default unlimited)")  # fmt: skip
@@ -267,7 +267,7 @@ def _add_automation_flags(found: argparse.ArgumentParser) -> None:
     add("--builder-tls", metavar="DIR", help="ca.pem, cert.pem and key.pem for the engine")
     add("--builder-registry", metavar="HOST:PORT", help="this hub as the engine reaches it")
     add("--builds-at-once", type=int, metavar="N", help="builds side by side (default 2)")
-    add("--build-limit", dest="build_limit_s", type=duration_s, metavar="TIME",
+    add("--build-limit", dest="build_limit_s", type=parse_duration_s, metavar="TIME",
         help="how long a build may take (default 2h)")  # fmt: skip
 
 
@@ -277,9 +277,9 @@ def _add_mirror_flags(found: argparse.ArgumentParser) -> None:
         help="a registry to pull through and keep, like docker.io (repeatable)")  # fmt: skip
     add("--mirror-credentials", metavar="FILE",
         help="passwords for these registries: a config.json of docker login")  # fmt: skip
-    add("--mirror-quota", type=size_bytes, metavar="SIZE",
+    add("--mirror-quota", type=parse_size, metavar="SIZE",
         help="storage for their images (default 20g; 0: unlimited)")  # fmt: skip
-    add("--mirror-age", dest="mirror_age_s", type=duration_s, metavar="TIME",
+    add("--mirror-age", dest="mirror_age_s", type=parse_duration_s, metavar="TIME",
         help="time after which a tag is asked for again (default 10m)")  # fmt: skip
 
 
@@ -302,7 +302,9 @@ def add_storage_flags(found: argparse.ArgumentParser, *, has_blobs: bool = True)
         ("upload-age", "unfinished uploads are kept (default 7d)"),
     ):
         field = name.replace("-", "_") + "_s"
-        add_blob_flag(f"--{name}", f"how long {text}", dest=field, type=duration_s, metavar="TIME")
+        add_blob_flag(
+            f"--{name}", f"how long {text}", dest=field, type=parse_duration_s, metavar="TIME"
+        )
     add_blob_flag("--log-level", "least level of log lines (default info)", choices=sorted(LEVELS))
 
 
@@ -323,34 +325,34 @@ def check_hub_exists(config: Config) -> None:
 
 
 def load(arguments: list[str]) -> Config:
-    return build(parser().parse_args(arguments))
+    return build(make_hub_parser().parse_args(arguments))
 
 
 def check(config: Config) -> None:
     host, _, port = config.listen.rpartition(":")
     if not host or not port.isdecimal() or int(port) > 65535:
-        raise BadUsage(f"--listen: {config.listen!r} is not ADDR:PORT")
+        raise BadHubUsage(f"--listen: {config.listen!r} is not ADDR:PORT")
     if bool(config.tls_cert) != bool(config.tls_key):
-        raise BadUsage("--tls-cert and --tls-key are given together")
+        raise BadHubUsage("--tls-cert and --tls-key are given together")
     if config.public_url and urlsplit(config.public_url).scheme not in {"http", "https"}:
-        raise BadUsage(f"--public-url: {config.public_url!r} is not an http or https URL")
+        raise BadHubUsage(f"--public-url: {config.public_url!r} is not an http or https URL")
     if config.path and not _PATH.fullmatch(config.path):
-        raise BadUsage(f"--public-url: the path {config.path!r} isn't a plain one")
+        raise BadHubUsage(f"--public-url: the path {config.path!r} isn't a plain one")
     if config.storage and not config.storage.startswith("s3://"):
-        raise BadUsage(f"--storage: {config.storage!r} is not s3://BUCKET or s3://BUCKET/PREFIX")
+        raise BadHubUsage(f"--storage: {config.storage!r} is not s3://BUCKET or s3://BUCKET/PREFIX")
     if config.shared and not (config.storage and config.database_url.startswith("postgres")):
-        raise BadUsage("--shared needs --database-url of a PostgreSQL server and --storage")
+        raise BadHubUsage("--shared needs --database-url of a PostgreSQL server and --storage")
     if config.s3_redirect and not config.storage:
-        raise BadUsage("--s3-redirect needs --storage")
+        raise BadHubUsage("--s3-redirect needs --storage")
     if config.logins and not config.accounts:
-        raise BadUsage("--logins needs accounts")
+        raise BadHubUsage("--logins needs accounts")
     if config.builds_at_once < 1:
-        raise BadUsage("--builds-at-once must be at least 1")
+        raise BadHubUsage("--builds-at-once must be at least 1")
     if config.mirror_credentials and not config.mirrors:
-        raise BadUsage("--mirror-credentials needs --mirror")
+        raise BadHubUsage("--mirror-credentials needs --mirror")
     try:
         parse_upstreams(config.mirrors)
     except InvalidArgument as error:
-        raise BadUsage(error.message) from error
+        raise BadHubUsage(error.message) from error
     if config.lease_s < LEAST_LEASE_S:
-        raise BadUsage(f"--lease must be at least {LEAST_LEASE_S}s: pushes rely on it")
+        raise BadHubUsage(f"--lease must be at least {LEAST_LEASE_S}s: pushes rely on it")

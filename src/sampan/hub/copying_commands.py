@@ -16,9 +16,9 @@ from sampan.hub.commands.verbs import (
     print_items,
     show_plainly,
 )
-from sampan.hub.config import BadUsage, build, duration_s, make_parser
+from sampan.hub.config import BadHubUsage, build, make_parser, parse_duration_s
 from sampan.hub.copying import rules
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 
 
 def copy_entry(words: list[str], show: Show = show_plainly) -> int:
@@ -34,7 +34,9 @@ def make_copy_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
     add.add_argument("target", metavar="TO", help="the same, on the other side")
     add.add_argument("--tags", action="append", default=[], metavar="PATTERN",
         help="copy only matching tags (repeatable; default: all)")  # fmt: skip
-    add.add_argument("--every", type=duration_s, default=0, metavar="TIME", help="repeat, like 6h")
+    add.add_argument(
+        "--every", type=parse_duration_s, default=0, metavar="TIME", help="repeat, like 6h"
+    )
     add.add_argument("--at-push", action="store_true", help="repeat after each push here")
     add.add_argument("--user", default="", metavar="NAME", help="account at the other registry")
     add.add_argument("--password-stdin", action="store_true", help="read its password from stdin")
@@ -45,9 +47,9 @@ def make_copy_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
     return found
 
 
-def _add(given: argparse.Namespace, database: Database) -> None:
+def _add(given: argparse.Namespace, database: HubDatabase) -> None:
     if bool(given.user) != given.password_stdin:
-        raise BadUsage("--user and --password-stdin are given together")
+        raise BadHubUsage("--user and --password-stdin are given together")
     secret = ""
     if given.user:
         sealer = load_sealer(build(given).root)
@@ -70,7 +72,7 @@ def _add(given: argparse.Namespace, database: Database) -> None:
     sys.stdout.write(f"{given.name}\n")
 
 
-def _list(given: argparse.Namespace, database: Database) -> None:
+def _list(given: argparse.Namespace, database: HubDatabase) -> None:
     columns: Columns = {
         "Name": ("NAME", lambda rule: rule.name),
         "From": ("FROM", lambda rule: rule.source_text),
@@ -82,7 +84,7 @@ def _list(given: argparse.Namespace, database: Database) -> None:
     print_items(given, columns, database.read_now(rules.list_rules))
 
 
-def _log(given: argparse.Namespace, database: Database) -> None:
+def _log(given: argparse.Namespace, database: HubDatabase) -> None:
     found = database.read_now(lambda connection: rules.get_rule(connection, given.name))
     sys.stdout.write(f"{found.log}\n" if found.log else "")
 

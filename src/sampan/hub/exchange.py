@@ -19,10 +19,10 @@ from sampan.errors import (
     Unsupported,
 )
 from sampan.hub.accounts.permissions import Right
-from sampan.hub.accounts.standing import Seen, demand, see
+from sampan.hub.accounts.repository_access import Seen, require_readable, require_right
 from sampan.hub.accounts.throttle import TooManyAttempts
-from sampan.hub.accounts.users import Account, Caller
-from sampan.hub.services import Services
+from sampan.hub.accounts.users import Account, Principal
+from sampan.hub.services import HubServices
 from sampan.lib.dataclass import dataclass
 
 Result = TypeVar("Result")
@@ -71,10 +71,10 @@ class Paging:
         return found
 
 
-class Exchange:
+class HubRequest:
     """One request with its caller and the services that answer it."""
 
-    def __init__(self, request: web.Request, services: Services, caller: Caller) -> None:
+    def __init__(self, request: web.Request, services: HubServices, caller: Principal) -> None:
         self.request = request
         self.services = services
         self.caller = caller
@@ -99,7 +99,7 @@ class Exchange:
 
     def see(self, connection: Connection) -> Seen:
         """Return the path's repository if the caller may read it. Raises RepositoryNotFound."""
-        return see(connection, self.caller, *self.repository)
+        return require_readable(connection, self.caller, *self.repository)
 
     def demand(self, connection: Connection, right: Right = Right.EDIT) -> Seen:
         """Return the path's repository if the caller is signed in and has the right on it.
@@ -107,7 +107,7 @@ class Exchange:
         Raises Unauthenticated, RepositoryNotFound, NotAllowed.
         """
         self.account()
-        return demand(connection, self.caller, *self.repository, right)
+        return require_right(connection, self.caller, *self.repository, right)
 
     async def read(self, work: Callable[[Connection], Result]) -> Result:
         return await self.services.database.read(work)

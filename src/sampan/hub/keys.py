@@ -11,10 +11,10 @@ from sqlalchemy import Column, Connection, String, Table, select
 from sampan.errors import Conflict
 from sampan.hub.accounts.signing import KEY_FILE
 from sampan.hub.automation import sealing
-from sampan.hub.db.engine import Database
-from sampan.hub.db.migrations import Part
+from sampan.hub.db.engine import HubDatabase
+from sampan.hub.db.migrations import SchemaPart
 from sampan.hub.db.schema import metadata
-from sampan.hub.v2.repositories import insert_or_ignore
+from sampan.hub.v2.repositories import get_dialect_insert
 
 hub_keys = Table(
     "hub_keys",
@@ -23,7 +23,7 @@ hub_keys = Table(
     Column("fingerprint", String(64), nullable=False),
 )
 
-PART = Part("keys", (hub_keys,))
+PART = SchemaPart("keys", (hub_keys,))
 
 
 class OtherKey(Conflict):
@@ -33,13 +33,13 @@ class OtherKey(Conflict):
         )
 
 
-def check_keys(database: Database, root: Path) -> None:
+def check_keys(database: HubDatabase, root: Path) -> None:
     """Record the keys' fingerprints, or compare them with the recorded ones. Raises OtherKey."""
 
     def work(connection: Connection) -> None:
         for name in (KEY_FILE, sealing.KEY_FILE):
             mine = sha256((root / name).read_bytes().strip()).hexdigest()
-            make = insert_or_ignore(connection)(hub_keys).values(name=name, fingerprint=mine)
+            make = get_dialect_insert(connection)(hub_keys).values(name=name, fingerprint=mine)
             connection.execute(make.on_conflict_do_nothing())
             known = select(hub_keys.c.fingerprint).where(hub_keys.c.name == name)
             if connection.execute(known).scalar_one() != mine:

@@ -25,7 +25,7 @@ from pathlib import Path
 from aiohttp import web
 
 from sampan.errors import Conflict, InvalidArgument, SampanError
-from sampan.hub.config import BadUsage, Config, load
+from sampan.hub.config import BadHubUsage, Config, load
 from sampan.hub.stalls import StallWatch
 from sampan.lib import log as logs
 from sampan.lib.log import fields
@@ -44,7 +44,7 @@ KEEP_ALIVE_S = 300.0  # between two requests; less than the limit for stalled cl
 RESOLVERS = 160  # threads: a name lookup that hangs mustn't delay other webhooks and sources
 
 
-class RootInUse(Conflict):
+class HubRootInUse(Conflict):
     def __init__(self, root: Path) -> None:
         super().__init__(f"another hub is running with the root {root}")
 
@@ -55,7 +55,7 @@ def entry(words: list[str]) -> int:
         config = load(words)
         logs.configure(config.log_level)
         return _run(config)
-    except BadUsage as error:
+    except BadHubUsage as error:
         sys.stderr.write(f"{error.message}\n")
         return EXIT_USAGE
     except SampanError as error:
@@ -84,7 +84,7 @@ def _claim(root: Path) -> Iterator[None]:
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        raise RootInUse(root) from None
+        raise HubRootInUse(root) from None
     else:
         yield
     finally:
@@ -106,7 +106,7 @@ def _make_tls_context(config: Config) -> ssl.SSLContext | None:
     if not config.tls_cert:
         return None
     # asyncio gives each connection two buffers of this size, by default of 256 KiB
-    sslproto.SSLProtocol.max_size = TLS_BUFFER_BYTES  # type: ignore[misc]  # a ClassVar
+    sslproto.SSLProtocol.max_size = TLS_BUFFER_BYTES
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     try:
         context.load_cert_chain(config.tls_cert, config.tls_key)

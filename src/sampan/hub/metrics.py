@@ -20,7 +20,7 @@ from sqlalchemy import Connection, Select, func, select
 
 from sampan.errors import SampanError, Unavailable
 from sampan.hub.accounts.schema import accounts
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import blobs, manifests, repositories, tags
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -42,14 +42,16 @@ _HELP = {
 }
 
 
-async def everybody(_request: web.Request) -> bool:
+async def allow_everybody(_request: web.Request) -> bool:
     return True
 
 
-class Metrics:
+class HubMetrics:
     """Counts requests, and serves /healthz and /metrics. Belongs to the event loop."""
 
-    def __init__(self, database: Database, root: Path, may_look: MayLook = everybody) -> None:
+    def __init__(
+        self, database: HubDatabase, root: Path, may_look: MayLook = allow_everybody
+    ) -> None:
         self._database = database
         self._root = root
         self.may_look = may_look

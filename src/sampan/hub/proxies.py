@@ -18,7 +18,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 from aiohttp import web
 
-from sampan.hub.audit.asking import begin
+from sampan.hub.audit.senders import begin
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
@@ -35,7 +35,7 @@ _HOST = re.compile(r"([a-z0-9_.-]{1,255}|\[[0-9a-f:.]+\])(:\d{1,5})?")
 
 
 @dataclass(frozen=True, slots=True)
-class Caller:
+class ForwardedClient:
     """The client's address, and the scheme and host that it used; "" if no proxy reported them."""
 
     address: str
@@ -57,17 +57,17 @@ def parse_address(text: str) -> Address | None:
     return getattr(found, "ipv4_mapped", None) or found
 
 
-def caller_of(
+def find_client(
     peer: str,
     forwarded: Sequence[str],
     schemes: Sequence[str],
     trusted: Sequence[Network],
     hosts: Sequence[str] = (),
-) -> Caller:
+) -> ForwardedClient:
     """Find the client from the entries of the X-Forwarded headers, the nearest proxy's last."""
     address = parse_address(peer)
     if address is None or not _is_in(address, trusted):
-        return Caller(peer)
+        return ForwardedClient(peer)
     passed = 0
     for entry in reversed(forwarded):
         found = parse_address(entry)
@@ -76,7 +76,7 @@ def caller_of(
         address, passed = found, passed + 1
         if not _is_in(found, trusted):
             break
-    return Caller(
+    return ForwardedClient(
         str(address), _pick_entry(schemes, passed, _SCHEME), _pick_entry(hosts, passed, _HOST)
     )
 
@@ -108,7 +108,7 @@ async def note_address(request: web.Request, handler: Handler) -> web.StreamResp
     return await handler(request)
 
 
-def middleware(trusted: Sequence[Network]) -> "Callable[..., Awaitable[web.StreamResponse]]":
+def make_middleware(trusted: Sequence[Network]) -> "Callable[..., Awaitable[web.StreamResponse]]":
     """Make a middleware that sets `request.remote`, `.scheme` and `.host` to the client's."""
     has_warned = False
 
@@ -118,7 +118,7 @@ def middleware(trusted: Sequence[Network]) -> "Callable[..., Awaitable[web.Strea
         peer = request.remote or ""
         names = (FORWARDED_FOR, FORWARDED_PROTO, FORWARDED_HOST)
         callers, schemes, hosts = (_list_entries(request, name) for name in names)
-        found = caller_of(peer, callers, schemes, trusted, hosts)
+        found = find_client(peer, callers, schemes, trusted, hosts)
         if schemes and not (has_warned or found.scheme):
             has_warned = True
             hint = "if that is your proxy, start the hub with --trusted-proxy"

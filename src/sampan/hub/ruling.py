@@ -6,7 +6,7 @@ import sys
 from sqlalchemy import Connection, select
 
 from sampan.hub import administering
-from sampan.hub.accounts.standing import RepositoryNotFound
+from sampan.hub.accounts.repository_access import RepositoryNotFound
 from sampan.hub.commands.verbs import (
     Columns,
     Show,
@@ -15,10 +15,10 @@ from sampan.hub.commands.verbs import (
     print_items,
     show_plainly,
 )
-from sampan.hub.config import BadUsage, build, count, make_parser
-from sampan.hub.db.engine import Database
+from sampan.hub.config import BadHubUsage, build, count, make_parser
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces, repositories
-from sampan.hub.repositories.moving import NamespaceNotFound
+from sampan.hub.repositories.moves import NamespaceNotFound
 from sampan.hub.tidying import rules, tidier
 from sampan.hub.tidying.retention import Retention
 from sampan.hub.v2.repositories import find_id
@@ -57,7 +57,7 @@ def make_rules_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
     return found
 
 
-def _list(given: argparse.Namespace, database: Database) -> None:
+def _list(given: argparse.Namespace, database: HubDatabase) -> None:
     def work(connection: Connection) -> list[tuple[str, str, str]]:
         name = namespaces.c.name
         found = [
@@ -86,7 +86,7 @@ def _get_repository_id(connection: Connection, path: str) -> int:
     return found
 
 
-def _set_retention(given: argparse.Namespace, database: Database) -> None:
+def _set_retention(given: argparse.Namespace, database: HubDatabase) -> None:
     rule = None
     if not given.none:
         rule = Retention(
@@ -111,9 +111,9 @@ def _set_retention(given: argparse.Namespace, database: Database) -> None:
     sys.stdout.write(f"{given.path}\n")
 
 
-def _set_immutable(given: argparse.Namespace, database: Database) -> None:
+def _set_immutable(given: argparse.Namespace, database: HubDatabase) -> None:
     if bool(given.tags) == given.none:
-        raise BadUsage("give --tags PATTERN, or --none")
+        raise BadHubUsage("give --tags PATTERN, or --none")
 
     def work(connection: Connection) -> int:
         repository_id = _get_repository_id(connection, given.path)
@@ -126,7 +126,7 @@ def _set_immutable(given: argparse.Namespace, database: Database) -> None:
     sys.stdout.write(f"{given.path}\n")
 
 
-def _apply(given: argparse.Namespace, database: Database) -> None:
+def _apply(given: argparse.Namespace, database: HubDatabase) -> None:
     if given.dry_run:
         found = database.read_now(lambda connection: _preview(connection, given.path))
     else:

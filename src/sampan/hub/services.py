@@ -5,32 +5,32 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from sampan.hub.accounts.logins import Logins
+from sampan.hub.accounts.logins import Authenticator
 from sampan.hub.accounts.passwords import Passwords
-from sampan.hub.accounts.plans import Plan
+from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.accounts.second_step import SecondStep
 from sampan.hub.accounts.signing import Signer
 from sampan.hub.accounts.signup import SignUps
-from sampan.hub.contents.searching import FaultFinder
-from sampan.hub.db.engine import Database
+from sampan.hub.contents.search import FaultFinder
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.mail.letters import Post
 from sampan.hub.storage.driver import StorageDriver
-from sampan.hub.v2.room import DiskRoom
+from sampan.hub.v2.disk_reserve import DiskRoom
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.workers import Workers
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Services:
+class HubServices:
     """The services. `collect_garbage` runs one collection and returns a line about it;
     `drop_uploads` removes the files of uploads whose repository was deleted.
 
     `public_url` is "" if each request's own address is used; `root_path` is the hub's root folder.
     """
 
-    database: Database
+    database: HubDatabase
     workers: Workers
-    logins: Logins
+    logins: Authenticator
     passwords: Passwords
     signer: Signer
     storage: StorageDriver
@@ -44,7 +44,7 @@ class Services:
     company: str = ""  # what its account is called on buttons; "" without OIDC
     public_url: str = ""
     root_path: str = "/"
-    plan: Plan = field(default_factory=Plan)
+    plan: DefaultQuotas = field(default_factory=DefaultQuotas)
 
     def base_url(self, request: web.BaseRequest) -> str:
         return self.public_url or f"{request.scheme}://{request.host}"

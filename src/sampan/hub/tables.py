@@ -7,12 +7,12 @@ from sampan.hub.config import Config
 from sampan.hub.contents import schema as contents
 from sampan.hub.copying import schema as copying
 from sampan.hub.db import schema
-from sampan.hub.db.engine import Database
-from sampan.hub.db.migrations import Part, migrate
+from sampan.hub.db.engine import HubDatabase
+from sampan.hub.db.migrations import SchemaPart, migrate
 from sampan.lib.workers import Workers
 
 # in the order of their references; other parts of the hub add theirs at the end
-PARTS: tuple[Part, ...] = (
+PARTS: tuple[SchemaPart, ...] = (
     schema.PART,
     accounts.PART,
     automation.PART,
@@ -22,10 +22,10 @@ PARTS: tuple[Part, ...] = (
 )
 
 
-def open_database(config: Config, workers: Workers) -> Database:
+def open_database(config: Config, workers: Workers) -> HubDatabase:
     """Connect to the database and migrate it, creating the root if need be. Blocks."""
     config.root.mkdir(parents=True, exist_ok=True, mode=0o700)
-    database = Database(config.database, workers)
+    database = HubDatabase(config.database, workers)
     try:
         migrate(database, PARTS)
     except BaseException:

@@ -11,11 +11,11 @@ from sampan.hub.accounts.login_tables import LDAP
 from sampan.hub.commands.verbs import (
     set_action,
 )
-from sampan.hub.company.leaving import list_linked, read_mapped_teams
 from sampan.hub.company.people import SUBJECT_MOST
-from sampan.hub.company.settings import Ldap, Logins, Mail, Oidc, TeamRule
+from sampan.hub.company.settings import Ldap, LoginSettings, Mail, Oidc, TeamRule
+from sampan.hub.company.suspension import list_linked, read_mapped_teams
 from sampan.hub.config import add_logins_flag, build, make_parser
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.mail.letters import Letter
 
 
@@ -33,9 +33,9 @@ def make_logins_parser() -> argparse.ArgumentParser:
     return found
 
 
-def _try_all(given: argparse.Namespace, database: Database) -> None:
+def _try_all(given: argparse.Namespace, database: HubDatabase) -> None:
     """Try each configured server, and raise the first failure."""
-    settings: Logins = build(given).login_settings
+    settings: LoginSettings = build(given).login_settings
     if not (settings.mail or settings.oidc or settings.ldap):
         raise InvalidArgument("there is no logins.toml, or nothing in it")
     if settings.mail:
@@ -64,15 +64,15 @@ def _try_mail(settings: Mail, to: str) -> None:
 
 
 def _try_oidc(settings: Oidc) -> None:
-    from sampan.hub.company.oidc import Provider
+    from sampan.hub.company.oidc import OidcProvider
 
-    unused = asyncio.run(Provider(settings).list_unused_scopes())
+    unused = asyncio.run(OidcProvider(settings).list_unused_scopes())
     _say("oidc", f"{settings.issuer} is a provider")
     if "offline_access" in unused:
         _say("oidc", "with the scope offline_access, access tokens go on without a sign-in")
 
 
-def _try_ldap(settings: Ldap, name: str, database: Database) -> None:
+def _try_ldap(settings: Ldap, name: str, database: HubDatabase) -> None:
     from sampan.hub.company.directory import LdapDirectory
 
     directory = LdapDirectory(settings)
@@ -93,7 +93,7 @@ def _try_ldap(settings: Ldap, name: str, database: Database) -> None:
     _say("groups", ", ".join(sorted(person.groups or ())) or "none")
 
 
-def _show_teams(rules: Sequence[TeamRule], database: Database) -> None:
+def _show_teams(rules: Sequence[TeamRule], database: HubDatabase) -> None:
     """Print how many people each mapped team has, which shows rules that match nobody."""
     there, members = database.read_now(lambda c: read_mapped_teams(c, rules))
     for rule in rules:

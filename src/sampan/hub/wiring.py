@@ -2,7 +2,7 @@
 
     Hub(config) -> database (migrated) -> storage -> registry -> web.Application
                                                   |-> background: gc, pull counts
-                                                  `-> complete(): all the rest (completing.py)
+                                                  `-> complete(): all the rest (extras.py)
 
 `Hub` is an async context manager: on entering the registry is ready to serve, on leaving the
 background work has ended and counts are written. It doesn't listen: main.py does.
@@ -17,30 +17,30 @@ from typing import TYPE_CHECKING, Self
 
 from aiohttp import web
 
-from sampan.hub import below, proxies
+from sampan.hub import path_prefix, proxies
+from sampan.hub.access_setup import Guard
 from sampan.hub.audit.entries import prune
 from sampan.hub.automation.addresses import parse_network
-from sampan.hub.below import Later
 from sampan.hub.config import HOUR_S, Config
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.locks import JOBS, SweepLock, Turn, take_turns
-from sampan.hub.ground import Ground, make_collector, open_storage, staging
-from sampan.hub.guarding import Guard
 from sampan.hub.keys import check_keys
-from sampan.hub.metrics import Metrics
+from sampan.hub.metrics import HubMetrics
+from sampan.hub.path_prefix import Later
+from sampan.hub.resources import Ground, get_staging_folder, make_collector, open_storage
 from sampan.hub.storage.s3 import S3Driver
 from sampan.hub.tables import open_database
 from sampan.hub.tidying.tidier import Tidier
 from sampan.hub.v2.access import Access, AllowAll
 from sampan.hub.v2.blobs import Blobs
-from sampan.hub.v2.calls import Parts
-from sampan.hub.v2.gc import Collected
+from sampan.hub.v2.calls import RegistryParts
+from sampan.hub.v2.disk_reserve import DiskRoom
+from sampan.hub.v2.gc import GarbageCounts
 from sampan.hub.v2.pulls import FLUSH_EVERY_S, PullCounts
 from sampan.hub.v2.quotas import Quotas
-from sampan.hub.v2.room import DiskRoom
 from sampan.hub.v2.routes import Registry
 from sampan.hub.v2.serving import BlobSender
-from sampan.hub.v2.uploads import Uploads
+from sampan.hub.v2.uploads import BlobUploads
 from sampan.lib.cleanup import shielded
 from sampan.lib.log import fields
 from sampan.lib.tasks import TaskGroup, repeat, tasks_beside
@@ -48,8 +48,8 @@ from sampan.lib.workers import Workers
 from sampan.linux.heap import give_back_memory
 
 if TYPE_CHECKING:
-    from sampan.hub.completing import Rest
-    from sampan.hub.faces import Faces
+    from sampan.hub.extras import HubExtras
+    from sampan.hub.frontends import Faces
     from sampan.hub.mirror.serving import Mirror
 
 log = logging.getLogger(__name__)
@@ -57,7 +57,7 @@ log = logging.getLogger(__name__)
 RELIEF_S = 60.0
 
 
-def _make_mirror(config: Config, database: Database, workers: Workers) -> "Mirror":
+def _make_mirror(config: Config, database: HubDatabase, workers: Workers) -> "Mirror":
     from sampan.hub.mirror.serving import Mirror  # few hubs are one
 
     return Mirror(
@@ -76,7 +76,7 @@ class Hub:
     """
 
     _ground: Ground
-    _metrics: Metrics
+    _metrics: HubMetrics
     _tasks: TaskGroup
     _guard: Guard | None = None
 
@@ -85,9 +85,9 @@ class Hub:
         self._undo = AsyncExitStack()
         self._later = Later()
         trusted = tuple(map(parse_network, config.trusted_proxies))
-        middlewares = [proxies.middleware(trusted)]
+        middlewares = [proxies.make_middleware(trusted)]
         if config.path:
-            middlewares.append(below.middleware(config.path))
+            middlewares.append(path_prefix.make_middleware(config.path))
         self.application = web.Application(middlewares=[*middlewares, proxies.note_address])
         self.faces: Faces | None = None  # of a hub with accounts, once it is complete
 
@@ -99,7 +99,7 @@ class Hub:
             try:
                 await self.complete()  # which paths are taken, all routes say
                 resources = [*self.application.router.resources(), *self._later.routes.resources()]
-                below.serve_below(self.application, path, resources)
+                path_prefix.serve_below(self.application, path, resources)
             except BaseException:
                 await self._undo.aclose()
                 raise
@@ -116,13 +116,13 @@ class Hub:
         storage = await workers.run(open_storage, config)
         collector = make_collector(config, database, storage)
         pulls = PullCounts(database)
-        uploads = Uploads(
+        uploads = BlobUploads(
             database=database,
-            staging=staging(config),
+            staging=get_staging_folder(config),
             workers=workers,
             pieces=storage if config.shared and isinstance(storage, S3Driver) else None,
         )
-        self._metrics = Metrics(database, config.root)
+        self._metrics = HubMetrics(database, config.root)
         self.application.middlewares.append(self._metrics.count)
         room = DiskRoom(config.root)
         ground = self._ground = Ground(workers, database, storage, collector, pulls, uploads, room)
@@ -165,8 +165,8 @@ class Hub:
     def is_complete(self) -> bool:
         return self._later.is_open
 
-    def _make_rest(self, guard: Guard) -> "Rest":
-        from sampan.hub.completing import make_rest  # half of the modules, as that says
+    def _make_rest(self, guard: Guard) -> "HubExtras":
+        from sampan.hub.extras import make_rest  # half of the modules, as that says
 
         async def collect() -> str:
             found = await self._ground.workers.run(self._tidy, self._ground)
@@ -174,7 +174,7 @@ class Hub:
 
         return make_rest(self._config, self._ground, guard, collect)
 
-    def _start_jobs(self, rest: "Rest | None") -> None:
+    def _start_jobs(self, rest: "HubExtras | None") -> None:
         """Start the background jobs; of several hubs on one database only one runs them."""
         ground = self._ground
 
@@ -196,10 +196,10 @@ class Hub:
         log.warning(fields("no accounts: whoever connects may do everything"))
         return AllowAll()
 
-    def _make_parts(self, access: Access, ground: Ground) -> Parts:
+    def _make_parts(self, access: Access, ground: Ground) -> RegistryParts:
         config, database, workers = self._config, ground.database, ground.workers
         sweep = SweepLock(config.root / "sweep.lock", database)
-        return Parts(
+        return RegistryParts(
             access=access,
             database=database,
             storage=ground.storage,
@@ -214,7 +214,7 @@ class Hub:
             uploads=ground.uploads,
             sender=BlobSender(ground.storage, workers, redirects=config.s3_redirect),
             pulls=ground.pulls,
-            quotas=Quotas(database=database, staging=staging(config), plan=config.plan),
+            quotas=Quotas(database=database, staging=get_staging_folder(config), plan=config.plan),
             room=ground.room,
             private_by_default=config.private_by_default,
             lease_s=config.lease_s,
@@ -234,7 +234,7 @@ class Hub:
             complaint="no room made on the disk",
         )
 
-    def _tidy(self, ground: Ground) -> Collected:
+    def _tidy(self, ground: Ground) -> GarbageCounts:
         """Prune the audit log, apply retention rules, then collect garbage."""
         if age_s := self._config.audit_age_s:
             before_ns = time.time_ns() - age_s * 10**9

@@ -4,7 +4,7 @@ import pytest
 from sqlalchemy import inspect
 
 from sampan.hub.accounts import login_tables
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import migrate
 from sampan.hub.tables import PARTS
 from sampan.lib.workers import Workers
@@ -59,7 +59,7 @@ def test_pages(harbour, check):
 
 
 def test_an_older_hub_gets_the_tables_of_log_ins(postgresql):
-    database = Database(postgresql.make_database(), Workers())
+    database = HubDatabase(postgresql.make_database(), Workers())
     try:
         migrate(database, PARTS)
         named = [table.name for table in login_tables.TABLES]
@@ -89,7 +89,7 @@ def test_an_older_hub_gets_the_tables_of_log_ins(postgresql):
 
 
 def test_links_with_the_company_are_kept(postgresql):
-    database = Database(postgresql.make_database(), Workers())
+    database = HubDatabase(postgresql.make_database(), Workers())
     try:
         check_that_links_are_kept(database)
     finally:

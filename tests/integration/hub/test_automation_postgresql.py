@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.hub.accounts import users
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import migrate
 from sampan.lib.workers import Workers
 from unit.hub.automation import test_builds as builds
@@ -40,7 +40,7 @@ def test_old_deliveries_go(world, monkeypatch):
 
 @pytest.fixture
 def database(postgresql):
-    found = Database(postgresql.make_database(), Workers())
+    found = HubDatabase(postgresql.make_database(), Workers())
     migrate(found, webhooks.PARTS)
     found.write_now(lambda c: users.create(c, "alice", password_hash="x"))
     found.write_now(lambda c: shown_repository(c, "alice/app"))

@@ -6,10 +6,10 @@ import time
 import pytest
 from sqlalchemy import inspect
 
-from sampan.hub.accounts.plans import Plan
+from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.audit import entries
 from sampan.hub.db import schema
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import migrate
 from sampan.hub.tidying import rules, tidier
 from sampan.hub.tidying.retention import Retention
@@ -55,7 +55,7 @@ def test_lists_are_sorted_by_bytes_here_too(hub):
 
 def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, monkeypatch):
     """By `sampan hub rules apply`, beside the hub."""
-    command = Database(hub.database._engine.url.render_as_string(), Workers())
+    command = HubDatabase(hub.database._engine.url.render_as_string(), Workers())
     hub.push_image("new", b"1")
     hub.push_image("old", b"2")
     hub.push_image("new", b"3")
@@ -73,7 +73,7 @@ def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, monkeypatch):
     monkeypatch.setattr(tidier, "preview", look_slowly)
     rule = Retention(newest=1)
     hub.database.write_now(lambda c: rules.set_namespace_retention(c, "team", rule))
-    tidier.Tidier(command, Plan()).apply()
+    tidier.Tidier(command, DefaultQuotas()).apply()
     pushes[0].join()
     command.close()
     assert hub.call("GET", "/v2/team/app/manifests/old").status == 200
@@ -118,18 +118,18 @@ def test_pushes_beside_collections_lose_nothing(hub):
 
 def test_what_is_written_later_is_seen_later(hub):
     """Of two processes: whoever follows the audit log by its numbers misses nothing."""
-    command = Database(hub.database._engine.url.render_as_string(), Workers())
+    command = HubDatabase(hub.database._engine.url.render_as_string(), Workers())
 
     def write_later() -> None:
         command.write_now(lambda connection: entries.note(connection, "user.create", "later"))
-        seen.extend(command.read_now(lambda c: entries.list_after(c, entries.Wanted(), 0)))
+        seen.extend(command.read_now(lambda c: entries.list_after(c, entries.AuditFilter(), 0)))
 
     def write(connection):
         entries.note(connection, "user.create", "first")
         later.start()
         later.join(0.5)
 
-    seen: list[entries.Entry] = []
+    seen: list[entries.AuditEntry] = []
     later = threading.Thread(target=write_later)
     hub.database.write_now(write)
     later.join()

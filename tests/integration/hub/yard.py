@@ -14,7 +14,7 @@ import time
 from integration.harness import BUSYBOX
 from integration.hub.hubs import Hub
 from sampan.hub.accounts import teams, users
-from sampan.hub.accounts.standing import find_repository
+from sampan.hub.accounts.repository_access import find_repository
 from sampan.hub.config import Config
 from sampan.hub.tables import open_database
 from sampan.lib.workers import Workers

@@ -12,23 +12,23 @@ from pathlib import Path
 from aiohttp import web
 from sqlalchemy import update
 
-from sampan.hub.accounts.plans import Plan
+from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.db import schema
-from sampan.hub.db.engine import Database, default_url
+from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.locks import SweepLock
 from sampan.hub.db.migrations import migrate
 from sampan.hub.storage.filesystem import FilesystemDriver
 from sampan.hub.v2 import repositories
 from sampan.hub.v2.access import Access, AllowAll
 from sampan.hub.v2.blobs import Blobs
-from sampan.hub.v2.calls import Parts
-from sampan.hub.v2.gc import Ages, Collector
+from sampan.hub.v2.calls import RegistryParts
+from sampan.hub.v2.disk_reserve import DiskRoom
+from sampan.hub.v2.gc import Ages, GarbageCollector
 from sampan.hub.v2.pulls import PullCounts
 from sampan.hub.v2.quotas import Quotas
-from sampan.hub.v2.room import DiskRoom
 from sampan.hub.v2.routes import Registry
 from sampan.hub.v2.serving import BlobSender
-from sampan.hub.v2.uploads import Uploads
+from sampan.hub.v2.uploads import BlobUploads
 from sampan.lib.workers import Workers
 
 LEASE_S = 3600
@@ -79,11 +79,11 @@ class RunningRegistry:
         redirects: bool = False,
     ):
         self._redirects = redirects
-        self._plan = plan or Plan()
+        self._plan = plan or DefaultQuotas()
         self.root = root
         self.staging = root / "staging"
         self.workers = Workers()
-        self.database = Database(url or default_url(root), self.workers)
+        self.database = HubDatabase(url or make_default_url(root), self.workers)
         migrate(self.database, [schema.PART])
         self.storage = storage or FilesystemDriver(root)
         self.sweep = SweepLock(root / "sweep.lock")
@@ -104,8 +104,10 @@ class RunningRegistry:
     async def _serve(self) -> None:
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         self.pulls = PullCounts(self.database)
-        self.uploads = Uploads(database=self.database, staging=self.staging, workers=self.workers)
-        parts = Parts(
+        self.uploads = BlobUploads(
+            database=self.database, staging=self.staging, workers=self.workers
+        )
+        parts = RegistryParts(
             access=self._access,
             database=self.database,
             storage=self.storage,
@@ -136,9 +138,9 @@ class RunningRegistry:
         await self._stop.wait()
         await runner.cleanup()
 
-    def collector(self, clock_ns, **ages) -> Collector:
+    def collector(self, clock_ns, **ages) -> GarbageCollector:
         wanted = {"lease_s": LEASE_S, "untagged_s": LEASE_S, "upload_s": LEASE_S} | ages
-        return Collector(
+        return GarbageCollector(
             database=self.database,
             storage=self.storage,
             staging=self.staging,

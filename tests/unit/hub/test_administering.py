@@ -8,7 +8,7 @@ import pytest
 
 from sampan.cli.main import main
 from sampan.hub.commandline import list_flags
-from sampan.hub.config import parser
+from sampan.hub.config import make_hub_parser
 
 
 @pytest.fixture
@@ -78,6 +78,9 @@ def test_people_are_invited_and_helped_by_command(hub):
 
 
 def test_help_names_commands_first_and_explains_only_flags_that_count():
-    assert parser().format_help().splitlines()[4:6] == ["Commands:", "  user     Manage accounts"]
+    assert make_hub_parser().format_help().splitlines()[4:6] == [
+        "Commands:",
+        "  user     Manage accounts",
+    ]
     assert dict(list_flags(["copy", "log"]))["--lease"] == ""
     assert "blobs" in dict(list_flags(["gc"]))["--lease"]

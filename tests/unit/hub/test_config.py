@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from sampan.hub.config import BadUsage, load
+from sampan.hub.config import BadHubUsage, load
 
 ROOT = ["--root", "/r"]
 
@@ -14,7 +14,7 @@ def test_only_the_root_is_needed():
     assert config.database == "sqlite:////r/hub.db"
     assert config.accounts
     assert config.root == Path("/r")
-    with pytest.raises(BadUsage, match="--root"):
+    with pytest.raises(BadHubUsage, match="--root"):
         load([])
 
 
@@ -52,5 +52,5 @@ def test_flags():
     ],
 )
 def test_wrong_command_lines(words):
-    with pytest.raises(BadUsage):
+    with pytest.raises(BadHubUsage):
         load([*ROOT, *words])

@@ -8,7 +8,7 @@ import pytest
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import throttle
 from sampan.hub.config import Config
-from sampan.hub.proxies import Caller, caller_of
+from sampan.hub.proxies import ForwardedClient, find_client
 from sampan.hub.wiring import Hub
 from unit.hub.whole import Visitor, WholeHub, basic
 
@@ -19,33 +19,38 @@ TRUSTED = tuple(map(ipaddress.ip_network, ("10.0.0.0/8", "fd00::/8")))
 @pytest.mark.parametrize(
     ("peer", "forwarded", "schemes", "expected"),
     [
-        ("10.0.0.2", ["198.51.100.7"], ["https"], Caller("198.51.100.7", "https")),
+        ("10.0.0.2", ["198.51.100.7"], ["https"], ForwardedClient("198.51.100.7", "https")),
         # whatever the caller wrote stands left of what proxies know
-        ("10.0.0.2", ["1.1.1.1", "10.9.9.9", "198.51.100.7"], [], Caller("198.51.100.7")),
+        ("10.0.0.2", ["1.1.1.1", "10.9.9.9", "198.51.100.7"], [], ForwardedClient("198.51.100.7")),
         # two proxies, each of which appended
         (
             "10.0.0.2",
             ["6.6.6.6", "198.51.100.7", "10.0.0.9"],
             ["gopher", "https", "http"],
-            Caller("198.51.100.7", "https"),
+            ForwardedClient("198.51.100.7", "https"),
         ),
-        ("10.0.0.2", ["198.51.100.7", "10.0.0.9"], ["https"], Caller("198.51.100.7", "https")),
+        (
+            "10.0.0.2",
+            ["198.51.100.7", "10.0.0.9"],
+            ["https"],
+            ForwardedClient("198.51.100.7", "https"),
+        ),
         # nobody who isn't a trusted proxy is believed
-        ("198.51.100.7", ["10.0.0.1"], ["https"], Caller("198.51.100.7")),
-        ("198.51.100.7", [], [], Caller("198.51.100.7")),
+        ("198.51.100.7", ["10.0.0.1"], ["https"], ForwardedClient("198.51.100.7")),
+        ("198.51.100.7", [], [], ForwardedClient("198.51.100.7")),
         # a proxy's own request, or one that only proxies passed on
-        ("10.0.0.2", [], [], Caller("10.0.0.2")),
-        ("10.0.0.2", ["10.0.0.5"], [], Caller("10.0.0.5")),
+        ("10.0.0.2", [], [], ForwardedClient("10.0.0.2")),
+        ("10.0.0.2", ["10.0.0.5"], [], ForwardedClient("10.0.0.5")),
         # other ways to write addresses; what can't be read ends the list
-        ("::ffff:10.0.0.2", ["[2001:db8::1]:443"], [], Caller("2001:db8::1")),
-        ("fd00::2", ["198.51.100.7:5000"], [], Caller("198.51.100.7")),
-        ("10.0.0.2", ["1.1.1.1", "unknown", "10.0.0.7"], [], Caller("10.0.0.7")),
-        ("10.0.0.2", ["198.51.100.7"], ["javascript"], Caller("198.51.100.7")),
-        ("", ["198.51.100.7"], ["https"], Caller("")),
+        ("::ffff:10.0.0.2", ["[2001:db8::1]:443"], [], ForwardedClient("2001:db8::1")),
+        ("fd00::2", ["198.51.100.7:5000"], [], ForwardedClient("198.51.100.7")),
+        ("10.0.0.2", ["1.1.1.1", "unknown", "10.0.0.7"], [], ForwardedClient("10.0.0.7")),
+        ("10.0.0.2", ["198.51.100.7"], ["javascript"], ForwardedClient("198.51.100.7")),
+        ("", ["198.51.100.7"], ["https"], ForwardedClient("")),
     ],
 )
 def test_the_rightmost_that_is_no_proxy(peer, forwarded, schemes, expected):
-    assert caller_of(peer, forwarded, schemes, TRUSTED) == expected
+    assert find_client(peer, forwarded, schemes, TRUSTED) == expected
 
 
 @pytest.mark.parametrize(
@@ -60,7 +65,7 @@ def test_the_rightmost_that_is_no_proxy(peer, forwarded, schemes, expected):
     ],
 )
 def test_the_host_that_the_caller_asked(peer, hosts, expected):
-    assert caller_of(peer, ["198.51.100.7"], [], TRUSTED, hosts).host == expected
+    assert find_client(peer, ["198.51.100.7"], [], TRUSTED, hosts).host == expected
 
 
 @pytest.fixture

@@ -26,12 +26,12 @@ from sqlalchemy import (
 )
 
 from sampan.errors import Denied, NotFound
-from sampan.hub.accounts.limits import Limit, load, make_limits, store
+from sampan.hub.accounts.limits import RepositoryLimit, load, make_limits, store
 from sampan.hub.accounts.names import BadName
-from sampan.hub.accounts.passwords import fingerprint, new_access_token
-from sampan.hub.accounts.permissions import Scope
+from sampan.hub.accounts.passwords import hash_secret, make_access_token
+from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import access_tokens
-from sampan.hub.accounts.users import now_ns
+from sampan.hub.accounts.users import get_now_ns
 from sampan.hub.audit.entries import note
 from sampan.hub.db.rows import get_namespace_name, make_record
 from sampan.lib.dataclass import dataclass
@@ -45,12 +45,12 @@ class AccessToken:
     id: str
     account_id: int
     label: str
-    scope: Scope
+    scope: TokenScope
     is_active: bool
     created_ns: int
     expires_ns: int | None
     used_ns: int | None
-    limits: tuple[Limit, ...] = ()
+    limits: tuple[RepositoryLimit, ...] = ()
 
     def expired(self, at_ns: int) -> bool:
         return self.expires_ns is not None and at_ns >= self.expires_ns
@@ -67,7 +67,7 @@ class BeyondCeiling(Denied):
 
 
 def _make_token(row: Row[Any]) -> AccessToken:
-    return make_record(AccessToken, row, scope=Scope(row.scope), limits=load(row.limits))
+    return make_record(AccessToken, row, scope=TokenScope(row.scope), limits=load(row.limits))
 
 
 def create(
@@ -75,7 +75,7 @@ def create(
     account_id: int,
     *,
     label: str,
-    scope: Scope,
+    scope: TokenScope,
     expires_ns: int | None = None,
     ceiling: str = "",
     repositories: Sequence[str] = (),
@@ -87,14 +87,14 @@ def create(
     these paths, which may contain *. Raises BadName, BeyondCeiling, TokenNotFound.
     """
     label = check_label(label)
-    now = now_ns()
+    now = get_now_ns()
     if ceiling:
         maker = get(connection, account_id, ceiling)
         expires_ns = maker.expires_ns if expires_ns is None else expires_ns
         _check_ceiling(maker, scope, expires_ns)
     if expires_ns is not None and expires_ns <= now:
         raise BadName("expires_at", "the token would have expired already")
-    value = new_access_token()
+    value = make_access_token()
     token_id = str(uuid.uuid4())
     connection.execute(
         insert(access_tokens).values(
@@ -102,7 +102,7 @@ def create(
             account_id=account_id,
             label=label,
             scope=scope.value,
-            fingerprint=fingerprint(value),
+            fingerprint=hash_secret(value),
             created_ns=now,
             expires_ns=expires_ns,
             maker_id=ceiling or None,
@@ -117,8 +117,8 @@ def _note(connection: Connection, action: str, account_id: int, label: str) -> N
     note(connection, action, get_namespace_name(connection, account_id), label=label)
 
 
-def _check_ceiling(maker: AccessToken, scope: Scope, expires_ns: int | None) -> None:
-    order = list(Scope)
+def _check_ceiling(maker: AccessToken, scope: TokenScope, expires_ns: int | None) -> None:
+    order = list(TokenScope)
     if order.index(scope) > order.index(maker.scope):
         raise BeyondCeiling("more rights")
     if maker.expires_ns is not None and (expires_ns is None or expires_ns > maker.expires_ns):
@@ -161,7 +161,7 @@ def list_tokens(
     count = select(func.count()).select_from(access_tokens).where(mine)
     active = count.where(
         access_tokens.c.is_active,
-        or_(access_tokens.c.expires_ns.is_(None), access_tokens.c.expires_ns > now_ns()),
+        or_(access_tokens.c.expires_ns.is_(None), access_tokens.c.expires_ns > get_now_ns()),
     )
     return found, connection.execute(count).scalar_one(), connection.execute(active).scalar_one()
 
@@ -220,7 +220,7 @@ def remove(connection: Connection, account_id: int, token_id: str) -> None:
 
 def find(connection: Connection, value: str) -> AccessToken | None:
     """Find the token with this value, even if it is expired or switched off."""
-    return _find(connection, access_tokens.c.fingerprint == fingerprint(value))
+    return _find(connection, access_tokens.c.fingerprint == hash_secret(value))
 
 
 def find_valid(connection: Connection, value: str) -> AccessToken | None:
@@ -238,11 +238,13 @@ def _find(connection: Connection, wanted: ColumnElement[bool]) -> AccessToken | 
 
 
 def _check_valid(token: AccessToken | None) -> AccessToken | None:
-    return token if token and token.is_active and not token.expired(now_ns()) else None
+    return token if token and token.is_active and not token.expired(get_now_ns()) else None
 
 
 def note_use(connection: Connection, token_id: str) -> None:
     """Record that the token was used now, at most once a minute."""
-    old = access_tokens.c.used_ns.is_(None) | (access_tokens.c.used_ns < now_ns() - USED_STEP_NS)
+    old = access_tokens.c.used_ns.is_(None) | (
+        access_tokens.c.used_ns < get_now_ns() - USED_STEP_NS
+    )
     mine = (access_tokens.c.id == token_id) & old
-    connection.execute(update(access_tokens).where(mine).values(used_ns=now_ns()))
+    connection.execute(update(access_tokens).where(mine).values(used_ns=get_now_ns()))

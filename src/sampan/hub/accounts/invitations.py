@@ -12,15 +12,15 @@ from sqlalchemy import Connection, delete, select
 
 from sampan.errors import Denied, InvalidArgument, NotFound
 from sampan.hub.accounts import links, organisations, teams, users
-from sampan.hub.accounts.links import INVITATION, Link
+from sampan.hub.accounts.links import INVITATION, OneTimeLink
 from sampan.hub.accounts.login_tables import login_links
 from sampan.hub.accounts.names import BadName, check_email
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.token_callers import find_caller
-from sampan.hub.accounts.users import Account, Caller, now_ns
-from sampan.hub.audit.asking import current
+from sampan.hub.accounts.users import Account, Principal, get_now_ns
 from sampan.hub.audit.entries import note
+from sampan.hub.audit.senders import get_sender
 from sampan.hub.db.rows import make_record
 from sampan.hub.db.schema import namespaces
 from sampan.lib.dataclass import dataclass
@@ -30,7 +30,7 @@ from sampan.lib.dataclass import dataclass
 class Invited:
     """An invitation with its organisation's name, which is "" for an invitation to the hub."""
 
-    link: Link
+    link: OneTimeLink
     organisation: str
 
 
@@ -80,26 +80,26 @@ def invite(
     )
 
 
-def renew(connection: Connection, link: Link) -> str:
+def renew(connection: Connection, link: OneTimeLink) -> str:
     """Return a new secret for the invitation, which is the caller's from now on."""
     return links.renew(connection, link, **_describe_inviter())
 
 
 def _describe_inviter() -> dict[str, str]:
     """Return the caller's name ("" for a command) and access token id, as link columns."""
-    asker = current()
+    asker = get_sender()
     return {"inviter": asker.name, "stamp": asker.token_id.replace("-", "")}
 
 
-def _is_valid(connection: Connection, link: Link, organisation: str) -> bool:
+def _is_valid(connection: Connection, link: OneTimeLink, organisation: str) -> bool:
     """Return whether the inviter could still make this invitation."""
     if not link.inviter:
         return True
     if link.stamp:
         token_id = str(uuid.UUID(link.stamp))
-        caller = find_caller(connection, link.inviter, token_id=token_id) or Caller()
+        caller = find_caller(connection, link.inviter, token_id=token_id) or Principal()
     else:
-        caller = Caller(users.find(connection, link.inviter))
+        caller = Principal(users.find(connection, link.inviter))
     account = caller.account
     if account is None or not account.is_active or account.created_ns > link.created_ns:
         return False
@@ -119,7 +119,9 @@ def check_role(role: str) -> OrgRole:
         raise InvalidArgument("role must be owner, editor or member") from None
 
 
-def list_invitations(connection: Connection, organisation: Organisation | None) -> list[Link]:
+def list_invitations(
+    connection: Connection, organisation: Organisation | None
+) -> list[OneTimeLink]:
     """Return the invitations that are valid and not accepted yet, newest first."""
     wanted = organisation.id if organisation else None
     rows = connection.execute(
@@ -127,12 +129,12 @@ def list_invitations(connection: Connection, organisation: Organisation | None) 
         .where(
             login_links.c.kind == INVITATION,
             login_links.c.organisation_id.is_not_distinct_from(wanted),
-            login_links.c.expires_ns > now_ns(),
+            login_links.c.expires_ns > get_now_ns(),
         )
         .order_by(login_links.c.created_ns.desc())
     )
     name = organisation.name if organisation else ""
-    found = (make_record(Link, row) for row in rows)
+    found = (make_record(OneTimeLink, row) for row in rows)
     return [link for link in found if _is_valid(connection, link, name)]
 
 
@@ -142,10 +144,10 @@ def get(connection: Connection, invitation_id: str) -> Invited:
     row = connection.execute(select(login_links).where(mine)).first()
     if row is None:
         raise InvitationNotFound
-    return _add_organisation(connection, make_record(Link, row))
+    return _add_organisation(connection, make_record(OneTimeLink, row))
 
 
-def _add_organisation(connection: Connection, link: Link) -> Invited:
+def _add_organisation(connection: Connection, link: OneTimeLink) -> Invited:
     name = select(namespaces.c.name).where(namespaces.c.id == link.organisation_id)
     return Invited(link, connection.execute(name).scalar() or "")
 
@@ -177,7 +179,7 @@ def accept(connection: Connection, secret: str, account: Account) -> str:
     if not found.organisation:
         return ""
     organisation = organisations.get(connection, found.organisation)
-    if organisations.role_of(connection, organisation.id, account.id) is None:
+    if organisations.find_role(connection, organisation.id, account.id) is None:
         organisations.set_member(connection, organisation, account, OrgRole(found.link.role))
     if found.link.team and (team := teams.find(connection, organisation, found.link.team)):
         teams.add_member(connection, organisation, team, account)

@@ -13,54 +13,54 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from sampan.hub.accounts.names import BadName
-from sampan.hub.accounts.permissions import Scope
+from sampan.hub.accounts.permissions import TokenScope
 
 PATHS_MOST = 50
 STARS_MOST = 3
 _PATH = re.compile(r"[a-z0-9]+(?:[-_.][a-z0-9]+)*/[a-z0-9._/*-]{1,200}")
 
 
-class Limit(msgspec.Struct, frozen=True):
+class RepositoryLimit(msgspec.Struct, frozen=True):
     """A scope for the repositories that match `path`: NAMESPACE/REPOSITORY, with * in the
     latter.
     """
 
     path: str
-    scope: Scope
+    scope: TokenScope
 
 
-def make_limits(paths: Sequence[str], scope: Scope) -> tuple[Limit, ...]:
+def make_limits(paths: Sequence[str], scope: TokenScope) -> tuple[RepositoryLimit, ...]:
     """Raises BadName."""
     if len(paths) > PATHS_MOST:
         raise BadName("repositories", f"a token is for at most {PATHS_MOST} repositories")
-    if paths and scope is Scope.ADMIN:
+    if paths and scope is TokenScope.ADMIN:
         raise BadName("scope", "a token for some repositories reads or pushes, nothing more")
     for path in paths:
         if not _PATH.fullmatch(path) or path.count("*") > STARS_MOST:
             raise BadName("repositories", f"{path!r} isn't NAME/REPOSITORY or NAME/*")
-    return tuple(Limit(path, scope) for path in dict.fromkeys(paths))
+    return tuple(RepositoryLimit(path, scope) for path in dict.fromkeys(paths))
 
 
-def store(limits: Sequence[Limit]) -> str | None:
+def store(limits: Sequence[RepositoryLimit]) -> str | None:
     return msgspec.json.encode(limits).decode() if limits else None
 
 
-def load(stored: str | None) -> tuple[Limit, ...]:
-    return msgspec.json.decode(stored, type=tuple[Limit, ...]) if stored else ()
+def load(stored: str | None) -> tuple[RepositoryLimit, ...]:
+    return msgspec.json.decode(stored, type=tuple[RepositoryLimit, ...]) if stored else ()
 
 
-def scope_for(limits: Iterable[Limit], path: str) -> Scope:
+def find_scope(limits: Iterable[RepositoryLimit], path: str) -> TokenScope:
     """Return the largest scope that the limits give for a repository."""
-    order = list(Scope)
+    order = list(TokenScope)
     given = [each.scope for each in limits if _is_match(each.path, path)]
-    return max(given, key=order.index, default=Scope.PUBLIC_READ)
+    return max(given, key=order.index, default=TokenScope.PUBLIC_READ)
 
 
-def largest(limits: Iterable[Limit]) -> Scope:
-    return max((each.scope for each in limits), key=list(Scope).index)
+def find_largest_scope(limits: Iterable[RepositoryLimit]) -> TokenScope:
+    return max((each.scope for each in limits), key=list(TokenScope).index)
 
 
-def like(path: str) -> str:
+def make_like_pattern(path: str) -> str:
     """Turn a path with * into a pattern for SQL's LIKE, with a backslash as its escape."""
     return path.replace("\\", "\\\\").replace("_", "\\_").replace("%", "\\%").replace("*", "%")
 

@@ -13,10 +13,10 @@ from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import NotFound
 from sampan.hub.accounts.login_tables import confirmed_addresses, login_links
-from sampan.hub.accounts.passwords import fingerprint, new_session_id
-from sampan.hub.accounts.users import Account, find_by_id, now_ns, set_password
-from sampan.hub.audit.asking import Asker, current
+from sampan.hub.accounts.passwords import hash_secret, make_session_id
+from sampan.hub.accounts.users import Account, find_by_id, get_now_ns, set_password
 from sampan.hub.audit.entries import note
+from sampan.hub.audit.senders import Asker, get_sender
 from sampan.hub.db.rows import make_record
 from sampan.lib.dataclass import dataclass
 
@@ -25,7 +25,7 @@ LIFE_S = {CONFIRM: 3 * 24 * 3600, PASSWORD: 3600, INVITATION: 7 * 24 * 3600}
 
 
 @dataclass(frozen=True, slots=True)
-class Link:
+class OneTimeLink:
     id: str
     kind: str
     account_id: int | None
@@ -46,12 +46,12 @@ class LinkOver(NotFound):
 
 def create(connection: Connection, kind: str, **values: object) -> str:
     """Create a link and return its secret. Also deletes expired links."""
-    now, secret = now_ns(), new_session_id()
+    now, secret = get_now_ns(), make_session_id()
     connection.execute(delete(login_links).where(login_links.c.expires_ns <= now))
     connection.execute(
         insert(login_links).values(
             id=str(uuid.uuid4()),
-            fingerprint=fingerprint(secret),
+            fingerprint=hash_secret(secret),
             kind=kind,
             created_ns=now,
             expires_ns=now + LIFE_S[kind] * 10**9,
@@ -69,14 +69,14 @@ def create_for(connection: Connection, kind: str, account: Account) -> str:
     return create(connection, kind, **values)
 
 
-def renew(connection: Connection, link: Link, **values: object) -> str:
+def renew(connection: Connection, link: OneTimeLink, **values: object) -> str:
     """Give the link a new secret, expiry and `values`, and return the secret."""
-    now, secret = now_ns(), new_session_id()
+    now, secret = get_now_ns(), make_session_id()
     connection.execute(
         update(login_links)
         .where(login_links.c.id == link.id)
         .values(
-            fingerprint=fingerprint(secret),
+            fingerprint=hash_secret(secret),
             created_ns=now,
             expires_ns=now + LIFE_S[link.kind] * 10**9,
             **values,
@@ -85,15 +85,15 @@ def renew(connection: Connection, link: Link, **values: object) -> str:
     return secret
 
 
-def find(connection: Connection, kind: str, secret: str) -> Link:
+def find(connection: Connection, kind: str, secret: str) -> OneTimeLink:
     """Raises LinkOver."""
-    wanted = (login_links.c.fingerprint == fingerprint(secret)) & (login_links.c.kind == kind)
+    wanted = (login_links.c.fingerprint == hash_secret(secret)) & (login_links.c.kind == kind)
     row = connection.execute(
-        select(login_links).where(wanted, login_links.c.expires_ns > now_ns())
+        select(login_links).where(wanted, login_links.c.expires_ns > get_now_ns())
     ).first()
     if row is None:
         raise LinkOver
-    return make_record(Link, row)
+    return make_record(OneTimeLink, row)
 
 
 def find_account(connection: Connection, kind: str, secret: str) -> Account:
@@ -108,7 +108,7 @@ def find_account(connection: Connection, kind: str, secret: str) -> Account:
 
 
 def remove(connection: Connection, kind: str, secret: str) -> None:
-    mark = fingerprint(secret)
+    mark = hash_secret(secret)
     connection.execute(
         delete(login_links).where(login_links.c.fingerprint == mark, login_links.c.kind == kind)
     )
@@ -129,7 +129,7 @@ def set_confirmed(connection: Connection, account: Account) -> None:
     connection.execute(
         insert(confirmed_addresses).values(account_id=account.id, email=account.email)
     )
-    note(connection, "user.email", account.name, by=Asker(current().address, account.name))
+    note(connection, "user.email", account.name, by=Asker(get_sender().address, account.name))
 
 
 def is_confirmed(connection: Connection, account: Account) -> bool:

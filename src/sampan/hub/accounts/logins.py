@@ -27,13 +27,13 @@ from sampan.errors import Unauthenticated
 from sampan.hub.accounts import sessions, users
 from sampan.hub.accounts.passwords import ORGANISATION_PREFIX, TOKEN_PREFIX, Passwords
 from sampan.hub.accounts.second_step import CodeNeeded
-from sampan.hub.accounts.signing import BadToken, Claims, Signer
+from sampan.hub.accounts.signing import BadSignedToken, Claims, Signer
 from sampan.hub.accounts.throttle import Throttle
 from sampan.hub.accounts.token_callers import explain_refusal, find_caller, note_use
-from sampan.hub.accounts.users import Account, Caller
-from sampan.hub.audit.asking import Asker, current
+from sampan.hub.accounts.users import Account, Principal
 from sampan.hub.audit.entries import note
-from sampan.hub.db.engine import Database
+from sampan.hub.audit.senders import Asker, get_sender
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.dataclass import dataclass
 
 REMEMBERED_S = 60.0
@@ -48,7 +48,7 @@ class WrongCredentials(Unauthenticated):
 
 
 @dataclass(frozen=True, slots=True)
-class Attempt:
+class LoginAttempt:
     """Credentials to check, the client's `address`, and the `url` at which it reached the hub."""
 
     name: str
@@ -57,7 +57,7 @@ class Attempt:
     url: str = ""
 
 
-class Directory(Protocol):
+class PasswordDirectory(Protocol):
     """An LDAP directory, which knows passwords that the hub doesn't."""
 
     def is_for(self, account: Account | None) -> bool:
@@ -67,17 +67,17 @@ class Directory(Protocol):
         """Return the account if the password is right. Raises Unavailable, Unauthenticated."""
 
 
-class Logins:
+class Authenticator:
     """Checks credentials and issues sessions and tokens. Blocking and thread-safe."""
 
     def __init__(
         self,
         *,
-        database: Database,
+        database: HubDatabase,
         passwords: Passwords,
         throttle: Throttle,
         signer: Signer,
-        directory: Directory | None = None,
+        directory: PasswordDirectory | None = None,
         url: str = "",
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -93,7 +93,7 @@ class Logins:
         self._lock = threading.Lock()
         self._turns: WeakValueDictionary[str, threading.Lock] = WeakValueDictionary()  # by name
 
-    def check(self, attempt: Attempt) -> Caller:
+    def check(self, attempt: LoginAttempt) -> Principal:
         """Return the caller for a password or an access token; refuse the password of an account
         with two-factor codes. Raises WrongCredentials, TooManyAttempts, CodeNeeded.
         """
@@ -102,7 +102,7 @@ class Logins:
             raise CodeNeeded
         return caller
 
-    def check_first(self, attempt: Attempt) -> Caller:
+    def check_first(self, attempt: LoginAttempt) -> Principal:
         """Like `check`, but leave asking for a two-factor code to the caller."""
         name = self._resolve_name(attempt.name.strip().lower())
         if attempt.secret.startswith((TOKEN_PREFIX, ORGANISATION_PREFIX)):
@@ -116,13 +116,13 @@ class Logins:
         found = self._find(name)
         mark = self._mark(name, attempt.secret, found.stamp if found else "")
         if found is not None and found.is_active and self._is_remembered(mark):
-            return Caller(found)
+            return Principal(found)
         with self._lock:
             turn = self._turns.setdefault(name, threading.Lock())
         # one at a time for an account: guesses side by side would all pass the throttle
         with turn:
             if found is not None and found.is_active and self._is_remembered(mark):
-                return Caller(found)  # whoever had the turn before came with the same secret
+                return Principal(found)  # whoever had the turn before came with the same secret
             self._throttle.check(name, attempt.address)
             found = self._let_in(found, name, attempt.secret)
             if found is None:
@@ -131,17 +131,17 @@ class Logins:
                 raise WrongCredentials
             self._throttle.succeeded(name)
             self._remember(mark)
-        return Caller(found)
+        return Principal(found)
 
     def _note_failure(self, name: str, address: str) -> None:
         failed, asker = "user.login.failed", Asker(address)
         self._database.write_now(lambda c: note(c, failed, name or "?", by=asker))
 
-    def _explain(self, name: str, attempt: Attempt) -> str:
+    def _explain(self, name: str, attempt: LoginAttempt) -> str:
         url = self._url or attempt.url
         return self._database.read_now(lambda c: explain_refusal(c, name, attempt.secret, url))
 
-    def check_password(self, attempt: Attempt) -> Account:
+    def check_password(self, attempt: LoginAttempt) -> Account:
         """Like `check_first`, but refuse access tokens."""
         caller = self.check_first(attempt)
         if caller.account is None or caller.scope is not None:
@@ -153,43 +153,45 @@ class Logins:
 
         def work(connection: Connection) -> str:
             users.note_login(connection, account.id)
-            note(connection, "user.login", account.name, by=Asker(current().address, account.name))
+            note(
+                connection, "user.login", account.name, by=Asker(get_sender().address, account.name)
+            )
             return sessions.open_session(connection, account, company_session)
 
         return self._database.write_now(work)
 
-    def note_login(self, caller: Caller) -> None:
+    def note_login(self, caller: Principal) -> None:
         """Write a program's login (API, `docker login`) to the audit log."""
-        asker = Asker(current().address, caller.name, caller.token_id)
+        asker = Asker(get_sender().address, caller.name, caller.token_id)
         self._database.write_now(lambda c: note(c, "user.login", caller.name, by=asker))
 
-    def by_api_token(self, token: str) -> Caller:
+    def by_api_token(self, token: str) -> Principal:
         """Raises BadToken."""
         return self._find_by_claims(self._signer.check_api(token))
 
-    def by_refresh_token(self, token: str) -> Caller:
+    def by_refresh_token(self, token: str) -> Principal:
         """Raises BadToken."""
         return self._find_by_claims(self._signer.check_refresh(token))
 
-    def api_token(self, caller: Caller) -> str:
+    def api_token(self, caller: Principal) -> str:
         account = _get_account(caller)
         return self._signer.api_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
-    def refresh_token(self, caller: Caller) -> str:
+    def refresh_token(self, caller: Principal) -> str:
         account = _get_account(caller)
         return self._signer.refresh_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
-    def _find_by_claims(self, claims: Claims) -> Caller:
+    def _find_by_claims(self, claims: Claims) -> Principal:
         stamp, _, token_id = claims.stamp.partition(":")
 
-        def look(connection: Connection) -> Caller:
+        def look(connection: Connection) -> Principal:
             if token_id:
                 caller = find_caller(connection, claims.subject, token_id=token_id)
             else:
                 account = users.find(connection, claims.subject)
-                caller = Caller(account) if account and account.is_active else None
+                caller = Principal(account) if account and account.is_active else None
             if caller is None or caller.account is None or caller.account.stamp != stamp:
-                raise BadToken("revoked")
+                raise BadSignedToken("revoked")
             return caller
 
         return self._database.read_now(look)
@@ -204,7 +206,7 @@ class Logins:
     def _find(self, name: str) -> Account | None:
         return self._database.read_now(lambda connection: users.find(connection, name))
 
-    def _find_by_token(self, name: str, secret: str) -> Caller | None:
+    def _find_by_token(self, name: str, secret: str) -> Principal | None:
         found = self._database.read_now(
             lambda connection: find_caller(connection, name, secret=secret)
         )
@@ -256,7 +258,7 @@ class Logins:
                 self._right.popitem(last=False)
 
 
-def _get_account(caller: Caller) -> Account:
+def _get_account(caller: Principal) -> Account:
     if caller.account is None:
         raise WrongCredentials
     return caller.account

@@ -14,15 +14,15 @@ from sqlalchemy import Connection, Row, delete, insert, select, update
 
 from sampan.hub.accounts import limits
 from sampan.hub.accounts.access_tokens import TokenNotFound, check_label
-from sampan.hub.accounts.limits import Limit
+from sampan.hub.accounts.limits import RepositoryLimit
 from sampan.hub.accounts.names import BadName
 from sampan.hub.accounts.organisations import Organisation
-from sampan.hub.accounts.passwords import fingerprint, new_organisation_token
-from sampan.hub.accounts.permissions import Scope
+from sampan.hub.accounts.passwords import hash_secret, make_organisation_token
+from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import organisation_tokens as rows
-from sampan.hub.accounts.users import Account, Caller, now_ns
-from sampan.hub.audit.asking import current
+from sampan.hub.accounts.users import Account, Principal, get_now_ns
 from sampan.hub.audit.entries import note
+from sampan.hub.audit.senders import get_sender
 from sampan.hub.db.rows import count_rows, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces
 from sampan.lib.dataclass import dataclass
@@ -38,7 +38,7 @@ class OrganisationToken:
     label: str
     description: str
     creator: str
-    limits: tuple[Limit, ...]
+    limits: tuple[RepositoryLimit, ...]
     is_active: bool
     created_ns: int
     expires_ns: int | None
@@ -57,26 +57,26 @@ def create(
     organisation: Organisation,
     *,
     label: str,
-    given: Sequence[Limit],
+    given: Sequence[RepositoryLimit],
     description: str = "",
     expires_ns: int | None = None,
 ) -> tuple[OrganisationToken, str]:
     """Create a token and return it with its value, which can't be read again. Raises BadName."""
     label = check_label(label)
     _check(organisation, given)
-    if expires_ns is not None and expires_ns <= now_ns():
+    if expires_ns is not None and expires_ns <= get_now_ns():
         raise BadName("expires_at", "the token would have expired already")
-    value, token_id = new_organisation_token(), str(uuid.uuid4())
+    value, token_id = make_organisation_token(), str(uuid.uuid4())
     connection.execute(
         insert(rows).values(
             id=token_id,
             organisation_id=organisation.id,
             label=label,
             description=description[:255],
-            creator=current().name,
-            fingerprint=fingerprint(value),
+            creator=get_sender().name,
+            fingerprint=hash_secret(value),
             limits=limits.store(given),
-            created_ns=now_ns(),
+            created_ns=get_now_ns(),
             expires_ns=expires_ns,
         )
     )
@@ -84,7 +84,7 @@ def create(
     return get(connection, organisation, token_id), value
 
 
-def _check(organisation: Organisation, given: Sequence[Limit]) -> None:
+def _check(organisation: Organisation, given: Sequence[RepositoryLimit]) -> None:
     if not given:
         raise BadName("repositories", "say which repositories the token is for")
     for each in given:
@@ -136,11 +136,11 @@ def remove(connection: Connection, organisation: Organisation, token_id: str) ->
 
 def find_caller(
     connection: Connection, name: str, *, secret: str = "", token_id: str = ""
-) -> Caller | None:
+) -> Principal | None:
     """Return the caller for a usable token of the organisation `name`, by value or by id."""
     if token_id == OWN:
         return find_itself(connection, name)
-    wanted = rows.c.fingerprint == fingerprint(secret) if secret else rows.c.id == token_id
+    wanted = rows.c.fingerprint == hash_secret(secret) if secret else rows.c.id == token_id
     query = select(rows, namespaces.c.name.label("organisation")).join(
         namespaces, namespaces.c.id == rows.c.organisation_id
     )
@@ -148,12 +148,12 @@ def find_caller(
     if row is None or row.organisation != name:
         return None
     token = _make_token(row)
-    if not token.is_active or token.expired(now_ns()):
+    if not token.is_active or token.expired(get_now_ns()):
         return None
     return _make_caller(token.organisation_id, name, token.created_ns, token.id, token.limits)
 
 
-def find_itself(connection: Connection, name: str) -> Caller | None:
+def find_itself(connection: Connection, name: str) -> Principal | None:
     """Return the caller as which the organisation's builds act: it may push to all its
     repositories.
     """
@@ -161,12 +161,18 @@ def find_itself(connection: Connection, name: str) -> Caller | None:
     row = connection.execute(select(namespaces.c.id, namespaces.c.created_ns).where(mine)).first()
     if row is None:
         return None
-    return _make_caller(row.id, name, row.created_ns, OWN, (Limit(f"{name}/*", Scope.WRITE),))
+    return _make_caller(
+        row.id, name, row.created_ns, OWN, (RepositoryLimit(f"{name}/*", TokenScope.WRITE),)
+    )
 
 
 def _make_caller(
-    organisation_id: int, name: str, created_ns: int, token_id: str, given: tuple[Limit, ...]
-) -> Caller:
+    organisation_id: int,
+    name: str,
+    created_ns: int,
+    token_id: str,
+    given: tuple[RepositoryLimit, ...],
+) -> Principal:
     """Make a caller whose account stands for the organisation."""
     account = Account(
         id=organisation_id,
@@ -181,11 +187,13 @@ def _make_caller(
         created_ns=created_ns,
         last_login_ns=None,
     )
-    return Caller(account, limits.largest(given), token_id, given, is_organisation=True)
+    return Principal(
+        account, limits.find_largest_scope(given), token_id, given, is_organisation=True
+    )
 
 
 def note_use(connection: Connection, token_id: str) -> None:
     """Record that the token was used now, at most once a minute."""
-    now = now_ns()
+    now = get_now_ns()
     old = rows.c.used_ns.is_(None) | (rows.c.used_ns < now - USED_STEP_NS)
     connection.execute(update(rows).where(rows.c.id == token_id, old).values(used_ns=now))

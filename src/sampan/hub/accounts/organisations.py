@@ -16,10 +16,10 @@ from sampan.hub.accounts.ownership import (
     LastOwner,
     check_empty,
     claim_name,
+    list_sole_ownerships,
     remove_namespace,
-    sole_ownerships,
 )
-from sampan.hub.accounts.permissions import OrgRole, Scope
+from sampan.hub.accounts.permissions import OrgRole, TokenScope
 from sampan.hub.accounts.schema import (
     accounts,
     organisation_members,
@@ -27,7 +27,7 @@ from sampan.hub.accounts.schema import (
     team_members,
     teams,
 )
-from sampan.hub.accounts.users import Account, Caller, list_by_ids
+from sampan.hub.accounts.users import Account, Principal, list_by_ids
 from sampan.hub.audit.entries import note
 from sampan.hub.db.rows import get_namespace_name, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces
@@ -45,7 +45,7 @@ class Organisation:
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class OrganisationMember:
     account_id: int
     name: str
     full_name: str
@@ -112,7 +112,7 @@ def get(connection: Connection, name: str) -> Organisation:
 
 
 def enter(
-    connection: Connection, caller: Caller, name: str, *, as_owner: bool = False
+    connection: Connection, caller: Principal, name: str, *, as_owner: bool = False
 ) -> tuple[Organisation, bool]:
     """Check that the caller may see the organisation's members; return it and whether the caller
     owns it.
@@ -121,8 +121,8 @@ def enter(
     NotAnOwner (with `as_owner`), CodesNeeded.
     """
     found, role = get(connection, name), None
-    if caller.account is not None and caller.scope in (None, Scope.ADMIN):
-        role = role_of(connection, found.id, caller.account.id)
+    if caller.account is not None and caller.scope in (None, TokenScope.ADMIN):
+        role = find_role(connection, found.id, caller.account.id)
     if role is None and not caller.is_admin:
         raise OrganisationNotFound(name)
     if found.needs_codes and caller.account and not (caller.account.is_guarded or caller.is_admin):
@@ -164,7 +164,7 @@ def require_codes(
     note(connection, "org.codes", organisation.name, needed="yes" if needed else "no")
 
 
-def shuts_out(connection: Connection, organisation_id: int, account: Account) -> bool:
+def is_shut_out(connection: Connection, organisation_id: int, account: Account) -> bool:
     """Return whether the organisation requires two-factor codes that the account lacks."""
     if account.is_guarded:
         return False
@@ -180,7 +180,7 @@ def remove(connection: Connection, name: str) -> None:
     note(connection, "org.delete", name)
 
 
-def of_account(connection: Connection, account_id: int) -> list[tuple[Organisation, OrgRole]]:
+def list_for_account(connection: Connection, account_id: int) -> list[tuple[Organisation, OrgRole]]:
     """Return the account's organisations, sorted by name, each with its role there."""
     rows = connection.execute(
         _select_organisations()
@@ -192,7 +192,7 @@ def of_account(connection: Connection, account_id: int) -> list[tuple[Organisati
     return [(make_record(Organisation, row), OrgRole(row.role)) for row in rows]
 
 
-def role_of(connection: Connection, organisation_id: int, account_id: int) -> OrgRole | None:
+def find_role(connection: Connection, organisation_id: int, account_id: int) -> OrgRole | None:
     role = connection.execute(
         select(organisation_members.c.role).where(
             organisation_members.c.organisation_id == organisation_id,
@@ -202,7 +202,7 @@ def role_of(connection: Connection, organisation_id: int, account_id: int) -> Or
     return OrgRole(role) if role else None
 
 
-def list_members(connection: Connection, organisation_id: int) -> list[Member]:
+def list_members(connection: Connection, organisation_id: int) -> list[OrganisationMember]:
     rows = connection.execute(
         select(
             accounts.c.id,
@@ -226,7 +226,7 @@ def list_members(connection: Connection, organisation_id: int) -> list[Member]:
         theirs.setdefault(row.account_id, []).append(row.name)
     return [
         make_record(
-            Member,
+            OrganisationMember,
             row,
             account_id=row.id,
             role=OrgRole(row.role),
@@ -248,7 +248,7 @@ def set_member(
     connection: Connection, organisation: Organisation, account: Account, role: OrgRole
 ) -> None:
     """Add a member or change their role. Raises LastOwner."""
-    known = role_of(connection, organisation.id, account.id)
+    known = find_role(connection, organisation.id, account.id)
     if known is not role:
         note(connection, "org.member.role", organisation.name, who=account.name, role=role.value)
     if known is None:
@@ -272,7 +272,7 @@ def set_member(
 
 def remove_member(connection: Connection, organisation: Organisation, account: Account) -> None:
     """Raises MemberNotFound, LastOwner."""
-    if role_of(connection, organisation.id, account.id) is None:
+    if find_role(connection, organisation.id, account.id) is None:
         raise MemberNotFound(account.name, organisation.name)
     _keep_an_owner(connection, organisation, account)
     note(connection, "org.member.removed", organisation.name, who=account.name)
@@ -292,5 +292,5 @@ def remove_member(connection: Connection, organisation: Organisation, account: A
 
 def _keep_an_owner(connection: Connection, organisation: Organisation, account: Account) -> None:
     """Raise LastOwner if the account is the organisation's only owner."""
-    if organisation.name in sole_ownerships(connection, account.id):
+    if organisation.name in list_sole_ownerships(connection, account.id):
         raise LastOwner(account.name, organisation.name)

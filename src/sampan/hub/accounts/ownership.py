@@ -13,7 +13,7 @@ from sampan.hub.accounts.schema import organisation_members, organisations
 from sampan.hub.db.schema import ORGANISATION, namespaces, repositories
 
 
-class NameTaken(AlreadyExists):
+class NamespaceTaken(AlreadyExists):
     def __init__(self, name: str) -> None:
         super().__init__(f"the name {name} is taken")
 
@@ -51,7 +51,7 @@ def _adopt(connection: Connection, namespace_id: int, name: str, kind: str) -> i
         select(organisations.c.id).where(organisations.c.id == namespace_id)
     ).first()
     if name != OFFICIAL or kind != ORGANISATION or owned is not None:
-        raise NameTaken(name)
+        raise NamespaceTaken(name)
     connection.execute(update(namespaces).where(namespaces.c.id == namespace_id).values(kind=kind))
     return namespace_id
 
@@ -70,7 +70,7 @@ def remove_namespace(connection: Connection, namespace_id: int) -> None:
     connection.execute(delete(namespaces).where(namespaces.c.id == namespace_id))
 
 
-def sole_ownerships(connection: Connection, account_id: int) -> list[str]:
+def list_sole_ownerships(connection: Connection, account_id: int) -> list[str]:
     """Return the names of the organisations whose only owner is this account."""
     mine = organisation_members.alias()
     others = organisation_members.alias()

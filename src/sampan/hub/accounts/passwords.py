@@ -64,18 +64,18 @@ class Passwords:
         return self._hasher.check_needs_rehash(hashed)
 
 
-def new_access_token() -> str:
+def make_access_token() -> str:
     return TOKEN_PREFIX + secrets.token_urlsafe(32)
 
 
-def new_organisation_token() -> str:
+def make_organisation_token() -> str:
     return ORGANISATION_PREFIX + secrets.token_urlsafe(32)
 
 
-def new_session_id() -> str:
+def make_session_id() -> str:
     return secrets.token_urlsafe(SESSION_BYTES)
 
 
-def fingerprint(secret: str) -> str:
+def hash_secret(secret: str) -> str:
     """Return the SHA-256 under which a random secret is stored."""
     return hashlib.sha256(secret.encode()).hexdigest()

@@ -1,6 +1,6 @@
 """The one decision: what somebody may do with a repository.
 
-Pure. `Standing` holds the facts about one caller and one repository, `level_of` turns them into
+Pure. `Standing` holds the facts about one caller and one repository, `find_level` turns them into
 the highest level that any of them gives, `decide` compares that with what a right needs.
 
     level   what it allows                                     who has it
@@ -11,8 +11,8 @@ the highest level that any of them gives, `decide` compares that with what a rig
     owner   + removal of the repository                        the account or organisation itself
 
 Invariants: an access token never gives more than its scope, whoever made it; who has no level at
-all on a repository can't tell it from one that doesn't exist (`Decision.hidden`); an account that
-is switched off has the rights of a stranger. A member of an organisation gets what teams give.
+all on a repository can't tell it from one that doesn't exist (`AccessDecision.hidden`); an account
+that is switched off has the rights of a stranger. An organisation's member gets what teams give.
 """
 
 from enum import IntEnum, StrEnum
@@ -51,7 +51,7 @@ class Right(StrEnum):
     DELETE = "delete"
 
 
-class Scope(StrEnum):
+class TokenScope(StrEnum):
     """The most that an access token allows."""
 
     PUBLIC_READ = "repo:public_read"
@@ -67,10 +67,10 @@ ORG_LEVEL = {
     OrgRole.MEMBER: Level.NONE,
 }
 SCOPE_LEVEL = {
-    Scope.PUBLIC_READ: Level.READ,
-    Scope.READ: Level.READ,
-    Scope.WRITE: Level.WRITE,
-    Scope.ADMIN: Level.OWNER,
+    TokenScope.PUBLIC_READ: Level.READ,
+    TokenScope.READ: Level.READ,
+    TokenScope.WRITE: Level.WRITE,
+    TokenScope.ADMIN: Level.OWNER,
 }
 NEEDS = {
     Right.PULL: Level.READ,
@@ -98,11 +98,11 @@ class Standing:
     owner: bool = False
     org_role: OrgRole | None = None
     granted: Role | None = None
-    scope: Scope | None = None
+    scope: TokenScope | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Decision:
+class AccessDecision:
     """The answer about one right; `hidden`: a refusal must look as if there were no repository."""
 
     allowed: bool
@@ -110,7 +110,7 @@ class Decision:
     hidden: bool = False
 
 
-def level_of(standing: Standing) -> tuple[Level, str]:
+def find_level(standing: Standing) -> tuple[Level, str]:
     """Return the caller's highest level on the repository, and the reason for it."""
     given = [(Level.NONE, "no role here")]
     if standing.exists and not standing.private:
@@ -139,21 +139,21 @@ def _limit_to_scope(standing: Standing, level: Level, reason: str) -> tuple[Leve
     scope = standing.scope
     if scope is None:
         return level, reason
-    if scope is Scope.PUBLIC_READ and (standing.private or not standing.exists):
+    if scope is TokenScope.PUBLIC_READ and (standing.private or not standing.exists):
         return Level.NONE, f"token scope {scope}"
     most = SCOPE_LEVEL[scope]
     return (most, f"token scope {scope}") if most < level else (level, reason)
 
 
-def decide(standing: Standing, right: Right) -> Decision:
+def decide(standing: Standing, right: Right) -> AccessDecision:
     """Decide whether the caller has the right; a missing repository can only be created."""
-    level, reason = level_of(standing)
+    level, reason = find_level(standing)
     if not standing.exists and right is not Right.CREATE:
-        return Decision(allowed=False, reason="no such repository", hidden=True)
+        return AccessDecision(allowed=False, reason="no such repository", hidden=True)
     needed = _get_creation_level(standing) if right is Right.CREATE else NEEDS[right]
-    return Decision(allowed=level >= needed, reason=reason, hidden=level is Level.NONE)
+    return AccessDecision(allowed=level >= needed, reason=reason, hidden=level is Level.NONE)
 
 
 def _get_creation_level(standing: Standing) -> Level:
     """Return the level needed to create a repository: less for a token that may push."""
-    return Level.WRITE if standing.scope is Scope.WRITE else NEEDS[Right.CREATE]
+    return Level.WRITE if standing.scope is TokenScope.WRITE else NEEDS[Right.CREATE]

@@ -29,11 +29,11 @@ from sqlalchemy import (
 )
 
 from sampan.hub.accounts import login_tables
-from sampan.hub.db.migrations import Part
+from sampan.hub.db.migrations import SchemaPart
 from sampan.hub.db.schema import Identifier, make_reference, metadata
 
 
-def _role() -> Column[str]:
+def _make_role_column() -> Column[str]:
     return Column("role", String(16), nullable=False)
 
 
@@ -65,7 +65,7 @@ organisation_members = Table(
     metadata,
     make_reference("organisation_id", "organisations.id", primary_key=True),
     make_reference("account_id", "accounts.id", primary_key=True),
-    _role(),
+    _make_role_column(),
     Index("organisation_members_by_account", "account_id"),
 )
 
@@ -92,7 +92,7 @@ team_roles = Table(
     metadata,
     make_reference("team_id", "teams.id", primary_key=True),
     make_reference("repository_id", "repositories.id", primary_key=True),
-    _role(),
+    _make_role_column(),
     Index("team_roles_by_repository", "repository_id"),
 )
 
@@ -101,7 +101,7 @@ collaborators = Table(
     metadata,
     make_reference("repository_id", "repositories.id", primary_key=True),
     make_reference("account_id", "accounts.id", primary_key=True),
-    _role(),
+    _make_role_column(),
     Index("collaborators_by_account", "account_id"),
 )
 
@@ -187,7 +187,7 @@ def _add_limits(connection: Connection) -> None:
     )
 
 
-PART = Part(
+PART = SchemaPart(
     "accounts",
     (
         accounts,

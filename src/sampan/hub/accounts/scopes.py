@@ -49,7 +49,7 @@ def _parse_actions(kind: str, actions: str) -> set[str]:
     return set(ACTIONS) if ALL in given else given & set(ACTIONS)
 
 
-def challenge(
+def make_challenge(
     realm: str, service: str, grants: Iterable[Grant], *, error: str = "", reason: str = ""
 ) -> str:
     """Make the value of WWW-Authenticate; Docker's clients print its `reason`.

@@ -8,13 +8,13 @@ wrong passwords, but counted apart from them.
 
 from sampan.errors import Unauthenticated
 from sampan.hub.accounts import users
-from sampan.hub.accounts.codes import Codes, WrongCode
-from sampan.hub.accounts.signing import BadToken, Signer
+from sampan.hub.accounts.signing import BadSignedToken, Signer
 from sampan.hub.accounts.throttle import Throttle
+from sampan.hub.accounts.two_factor import Codes, WrongCode
 from sampan.hub.accounts.users import Account
-from sampan.hub.audit.asking import Asker
 from sampan.hub.audit.entries import note
-from sampan.hub.db.engine import Database
+from sampan.hub.audit.senders import Asker
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.dataclass import dataclass
 
 
@@ -36,7 +36,7 @@ class TicketOver(Unauthenticated):
 class SecondStep:
     """Issues tickets and checks codes. Blocking and thread-safe."""
 
-    database: Database
+    database: HubDatabase
     codes: Codes
     signer: Signer
     throttle: Throttle
@@ -51,7 +51,7 @@ class SecondStep:
         """
         try:
             claims = self.signer.check_ticket(ticket)
-        except BadToken as error:
+        except BadSignedToken as error:
             raise TicketOver from error
         account = self.database.read_now(lambda connection: users.find(connection, claims.subject))
         if account is None or not account.is_active or account.stamp != claims.stamp:

@@ -10,9 +10,9 @@ import hmac
 
 from sqlalchemy import Connection, delete, insert, select
 
-from sampan.hub.accounts.passwords import fingerprint, new_session_id
+from sampan.hub.accounts.passwords import hash_secret, make_session_id
 from sampan.hub.accounts.schema import sessions
-from sampan.hub.accounts.users import Account, find_by_id, now_ns
+from sampan.hub.accounts.users import Account, find_by_id, get_now_ns
 
 LIFE_S = 14 * 24 * 3600
 
@@ -22,27 +22,27 @@ def open_session(connection: Connection, account: Account, company_session: str 
 
     `company_session` is the OpenID provider's id of the session there.
     """
-    now = now_ns()
+    now = get_now_ns()
     connection.execute(delete(sessions).where(sessions.c.expires_ns <= now))
-    session_id = new_session_id()
+    session_id = make_session_id()
     connection.execute(
         insert(sessions).values(
-            fingerprint=fingerprint(session_id),
+            fingerprint=hash_secret(session_id),
             account_id=account.id,
             stamp=account.stamp,
             created_ns=now,
             expires_ns=now + LIFE_S * 10**9,
-            company_session=fingerprint(company_session) if company_session else None,
+            company_session=hash_secret(company_session) if company_session else None,
         )
     )
     return session_id
 
 
-def account_of(connection: Connection, session_id: str) -> Account | None:
+def find_account(connection: Connection, session_id: str) -> Account | None:
     """Return the account of a session that is still valid."""
     row = connection.execute(
         select(sessions).where(
-            sessions.c.fingerprint == fingerprint(session_id), sessions.c.expires_ns > now_ns()
+            sessions.c.fingerprint == hash_secret(session_id), sessions.c.expires_ns > get_now_ns()
         )
     ).first()
     account = find_by_id(connection, row.account_id) if row else None
@@ -52,18 +52,18 @@ def account_of(connection: Connection, session_id: str) -> Account | None:
 
 
 def close_session(connection: Connection, session_id: str) -> None:
-    connection.execute(delete(sessions).where(sessions.c.fingerprint == fingerprint(session_id)))
+    connection.execute(delete(sessions).where(sessions.c.fingerprint == hash_secret(session_id)))
 
 
 def close_company_session(connection: Connection, company_session: str) -> None:
-    mine = sessions.c.company_session == fingerprint(company_session)
+    mine = sessions.c.company_session == hash_secret(company_session)
     connection.execute(delete(sessions).where(mine))
 
 
-def form_token(session_id: str) -> str:
+def derive_form_token(session_id: str) -> str:
     """Derive the token that the session's forms carry against cross-site requests."""
     return hmac.new(session_id.encode(), b"form token", hashlib.sha256).hexdigest()
 
 
-def form_token_fits(session_id: str, given: str) -> bool:
-    return hmac.compare_digest(form_token(session_id).encode(), given.encode())
+def is_form_token(session_id: str, given: str) -> bool:
+    return hmac.compare_digest(derive_form_token(session_id).encode(), given.encode())

@@ -43,7 +43,7 @@ LEEWAY_S = 5  # clocks of one machine and its containers
 _REQUIRED = ["exp", "nbf", "iat", "iss", "aud", "sub"]
 
 
-class BadToken(Unauthenticated):
+class BadSignedToken(Unauthenticated):
     def __init__(self, reason: str) -> None:
         super().__init__(f"invalid token: {reason}")
 
@@ -134,7 +134,7 @@ class Signer:
     def _check(self, token: str, audience: str) -> Claims:
         try:
             if jwt.get_unverified_header(token).get("kid") != self.key_id:
-                raise BadToken("signed by another key")
+                raise BadSignedToken("signed by another key")
             claims = jwt.decode(
                 token,
                 self._public,
@@ -151,15 +151,15 @@ class Signer:
             )
             return self._read_claims(claims)
         except (jwt.InvalidTokenError, ValueError, TypeError, KeyError) as error:
-            raise BadToken(str(error)) from error
+            raise BadSignedToken(str(error)) from error
 
     def _read_claims(self, claims: dict[str, Any]) -> Claims:
         """Check the token's times and return its claims. Raises BadToken."""
         now = self._clock()
         if now >= float(claims["exp"]):
-            raise BadToken("expired")
+            raise BadSignedToken("expired")
         if now + LEEWAY_S < float(claims["nbf"]):
-            raise BadToken("not valid yet")
+            raise BadSignedToken("not valid yet")
         grants = tuple(
             Grant(str(entry["type"]), str(entry["name"]), tuple(map(str, entry["actions"])))
             for entry in claims.get("access", ())

@@ -16,7 +16,7 @@ from sqlalchemy import Connection
 
 from sampan.errors import Denied
 from sampan.hub.accounts import users
-from sampan.hub.accounts.throttle import Hourly, TooManyAttempts, place_of
+from sampan.hub.accounts.throttle import Hourly, TooManyAttempts, make_address_key
 from sampan.hub.accounts.users import Account
 
 OPEN, APPROVAL, CLOSED = "open", "approval", "closed"
@@ -57,7 +57,7 @@ class SignUps:
         """Count a sign-up from this address, before the password is hashed. Raises
         TooManySignUps.
         """
-        if wait_s := self._made.take(place_of(address)):
+        if wait_s := self._made.take(make_address_key(address)):
             raise TooManySignUps(wait_s=wait_s)
 
     def create(

@@ -6,7 +6,7 @@ from sqlalchemy import Connection, Row, delete, func, insert, select, update
 
 from sampan.errors import AlreadyExists, Conflict, NotFound
 from sampan.hub.accounts.names import check_team
-from sampan.hub.accounts.organisations import MemberNotFound, Organisation, role_of
+from sampan.hub.accounts.organisations import MemberNotFound, Organisation, find_role
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.accounts.schema import accounts, collaborators, team_members, team_roles, teams
 from sampan.hub.accounts.users import Account
@@ -144,7 +144,9 @@ def has_member(connection: Connection, team: Team, account: Account) -> bool:
     return connection.execute(select(team_members.c.team_id).where(mine)).first() is not None
 
 
-def teams_of(connection: Connection, organisation: Organisation, account: Account) -> list[str]:
+def list_member_teams(
+    connection: Connection, organisation: Organisation, account: Account
+) -> list[str]:
     """Return the names of the account's teams in the organisation."""
     rows = connection.execute(
         select(teams.c.name)
@@ -158,7 +160,7 @@ def add_member(
     connection: Connection, organisation: Organisation, team: Team, account: Account
 ) -> None:
     """Add a member of the organisation to a team. Idempotent. Raises MemberNotFound."""
-    if role_of(connection, organisation.id, account.id) is None:
+    if find_role(connection, organisation.id, account.id) is None:
         raise MemberNotFound(account.name, organisation.name)
     if not has_member(connection, team, account):
         connection.execute(insert(team_members).values(team_id=team.id, account_id=account.id))
@@ -179,7 +181,7 @@ def remove_member(connection: Connection, team: Team, account: Account) -> None:
     note(connection, "org.team.member.remove", owner, who=account.name, team=team.name)
 
 
-def roles_of_team(connection: Connection, team: Team) -> list[RepositoryRole]:
+def list_roles_of_team(connection: Connection, team: Team) -> list[RepositoryRole]:
     rows = connection.execute(
         select(repositories.c.name, team_roles.c.role)
         .join(repositories, repositories.c.id == team_roles.c.repository_id)
@@ -189,7 +191,7 @@ def roles_of_team(connection: Connection, team: Team) -> list[RepositoryRole]:
     return [RepositoryRole(row.name, Role(row.role)) for row in rows]
 
 
-def team_roles_on(connection: Connection, repository_id: int) -> list[RepositoryRole]:
+def list_team_roles(connection: Connection, repository_id: int) -> list[RepositoryRole]:
     rows = connection.execute(
         select(teams.c.name, team_roles.c.role)
         .join(teams, teams.c.id == team_roles.c.team_id)
@@ -199,7 +201,7 @@ def team_roles_on(connection: Connection, repository_id: int) -> list[Repository
     return [RepositoryRole(row.name, Role(row.role)) for row in rows]
 
 
-def collaborators_on(connection: Connection, repository_id: int) -> list[RepositoryRole]:
+def list_collaborators(connection: Connection, repository_id: int) -> list[RepositoryRole]:
     rows = connection.execute(
         select(namespaces.c.name, collaborators.c.role)
         .join(namespaces, namespaces.c.id == collaborators.c.account_id)

@@ -60,7 +60,7 @@ class TooManyAttempts(Denied):
         super().__init__(f"{what}: try again in {self.wait_s} seconds")
 
 
-def place_of(address: str) -> str:
+def make_address_key(address: str) -> str:
     """Return the key under which an address is counted: for IPv6 its /64 network."""
     try:
         found = ipaddress.ip_address(address.partition("%")[0])
@@ -90,19 +90,19 @@ class Throttle:
     def check(self, account: str, address: str) -> None:
         """Raise TooManyAttempts if the account or the address has to wait."""
         with self._lock:
-            self._check(account, place_of(address))
+            self._check(account, make_address_key(address))
 
     def failed(self, account: str, address: str) -> None:
         with self._lock:
-            self._count(account, place_of(address))
+            self._count(account, make_address_key(address))
 
     def take(self, account: str, address: str) -> None:
         """Check and count an attempt at once, so that parallel guesses can't pass the limit. Raises
         TooManyAttempts.
         """
         with self._lock:
-            self._check(account, place_of(address))
-            self._count(account, place_of(address))
+            self._check(account, make_address_key(address))
+            self._count(account, make_address_key(address))
 
     def _check(self, account: str, place: str) -> None:
         wait_s = max(
@@ -127,7 +127,7 @@ class Throttle:
         """
         with self._lock:
             self._failures.pop(("account", account), None)
-            held = self._failures.get(("address", place_of(counted))) if counted else None
+            held = self._failures.get(("address", make_address_key(counted))) if counted else None
             if held is not None:
                 held.count = max(0, held.count - 1)
 

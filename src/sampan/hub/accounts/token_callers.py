@@ -4,12 +4,12 @@ from sqlalchemy import Connection, select
 
 from sampan.hub.accounts import access_tokens, organisation_tokens, users
 from sampan.hub.accounts.login_tables import outside_logins
-from sampan.hub.accounts.users import Caller, now_ns
+from sampan.hub.accounts.users import Principal, get_now_ns
 
 
 def find_caller(
     connection: Connection, name: str, *, secret: str = "", token_id: str = ""
-) -> Caller | None:
+) -> Principal | None:
     """Return the caller for a usable token of `name`, given by its value or its id."""
     if secret:
         token = access_tokens.find_valid(connection, secret)
@@ -20,7 +20,7 @@ def find_caller(
     account = users.find_by_id(connection, token.account_id)
     if account is None or not account.is_active or account.name != name:
         return None
-    return Caller(account, token.scope, token.id, token.limits)
+    return Principal(account, token.scope, token.id, token.limits)
 
 
 def explain_refusal(connection: Connection, name: str, secret: str, url: str) -> str:
@@ -29,7 +29,7 @@ def explain_refusal(connection: Connection, name: str, secret: str, url: str) ->
     account = users.find_by_id(connection, token.account_id) if token else None
     if token is None or account is None or account.name != name:
         return ""
-    if token.expired(now_ns()):
+    if token.expired(get_now_ns()):
         return f"this access token has expired: make another one at {url}/settings/tokens"
     if not token.is_active:
         return f"this access token is switched off: see {url}/settings/tokens"
@@ -41,7 +41,7 @@ def explain_refusal(connection: Connection, name: str, secret: str, url: str) ->
     return "" if account.is_active else f"the account {name} is switched off"
 
 
-def note_use(connection: Connection, caller: Caller) -> None:
+def note_use(connection: Connection, caller: Principal) -> None:
     if caller.is_organisation:
         organisation_tokens.note_use(connection, caller.token_id)
     else:

@@ -20,7 +20,7 @@ from sqlalchemy import (
 )
 
 from sampan.errors import Conflict, NotFound
-from sampan.hub.accounts.limits import Limit, scope_for
+from sampan.hub.accounts.limits import RepositoryLimit, find_scope
 from sampan.hub.accounts.login_tables import (
     LDAP,
     OIDC,
@@ -31,13 +31,13 @@ from sampan.hub.accounts.login_tables import (
 from sampan.hub.accounts.names import OFFICIAL, check_email
 from sampan.hub.accounts.ownership import (
     LastOwner,
-    NameTaken,
+    NamespaceTaken,
     check_empty,
     claim_name,
+    list_sole_ownerships,
     remove_namespace,
-    sole_ownerships,
 )
-from sampan.hub.accounts.permissions import Scope
+from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import accounts
 from sampan.hub.audit.entries import note
 from sampan.hub.db.rows import get_namespace_name, list_page, make_record
@@ -82,7 +82,7 @@ class Account:
 
 
 @dataclass(frozen=True, slots=True)
-class Caller:
+class Principal:
     """The sender of a request: an account (None: anonymous), perhaps under an access token.
 
     `scope`, `token_id` and `limits` are the token's; without one they are None, "" and empty.
@@ -92,9 +92,9 @@ class Caller:
     """
 
     account: Account | None = None
-    scope: Scope | None = None
+    scope: TokenScope | None = None
     token_id: str = ""
-    limits: tuple[Limit, ...] = ()
+    limits: tuple[RepositoryLimit, ...] = ()
     is_organisation: bool = False
 
     @property
@@ -109,24 +109,26 @@ class Caller:
     def name(self) -> str:
         return self.account.name if self.account else ""
 
-    def scope_for(self, path: str) -> Scope | None:
+    def scope_for(self, path: str) -> TokenScope | None:
         """Return the access token's scope for one repository; None without a token."""
-        return scope_for(self.limits, path) if self.limits else self.scope
+        return find_scope(self.limits, path) if self.limits else self.scope
 
     @property
     def is_admin(self) -> bool:
         """True for an administrator, unless an access token with a smaller scope is used."""
         return (
-            self.account is not None and self.account.is_admin and self.scope in (None, Scope.ADMIN)
+            self.account is not None
+            and self.account.is_admin
+            and self.scope in (None, TokenScope.ADMIN)
         )
 
     @property
     def may_write(self) -> bool:
         """True if signed in, and not by a read-only access token."""
-        return self.account is not None and self.scope in (None, Scope.WRITE, Scope.ADMIN)
+        return self.account is not None and self.scope in (None, TokenScope.WRITE, TokenScope.ADMIN)
 
 
-NOBODY = Caller()
+NOBODY = Principal()
 
 
 class UserNotFound(NotFound):
@@ -142,11 +144,11 @@ class PasswordElsewhere(Conflict):
         )
 
 
-def now_ns() -> int:
+def get_now_ns() -> int:
     return time.time_ns()
 
 
-def new_stamp() -> str:
+def make_stamp() -> str:
     return secrets.token_hex(8)
 
 
@@ -162,13 +164,13 @@ def create(
     """Raises BadName, NameTaken."""
     check_email(email)
     if name == OFFICIAL:
-        raise NameTaken(name)
+        raise NamespaceTaken(name)
     namespace_id = claim_name(connection, name, USER)
     connection.execute(
         insert(accounts).values(
             id=namespace_id,
             password_hash=password_hash,
-            stamp=new_stamp(),
+            stamp=make_stamp(),
             email=email,
             full_name=full_name[:100],
             is_admin=is_admin,
@@ -262,7 +264,7 @@ def set_password(connection: Connection, account_id: int, password_hash: str) ->
     account = find_by_id(connection, account_id)
     if account is not None and account.by_ldap:
         raise PasswordElsewhere(account.name)
-    _update(connection, account_id, password_hash=password_hash, stamp=new_stamp())
+    _update(connection, account_id, password_hash=password_hash, stamp=make_stamp())
     note(connection, "user.password", get_namespace_name(connection, account_id))
 
 
@@ -273,7 +275,7 @@ def drop_password(connection: Connection, account_id: int) -> None:
 
 def end_sessions(connection: Connection, account_id: int) -> None:
     """End the account's sessions and refresh tokens; access tokens stay valid."""
-    _update(connection, account_id, stamp=new_stamp())
+    _update(connection, account_id, stamp=make_stamp())
 
 
 def rehash(connection: Connection, account_id: int, password_hash: str) -> None:
@@ -282,7 +284,7 @@ def rehash(connection: Connection, account_id: int, password_hash: str) -> None:
 
 
 def note_login(connection: Connection, account_id: int) -> None:
-    _update(connection, account_id, last_login_ns=now_ns())
+    _update(connection, account_id, last_login_ns=get_now_ns())
 
 
 def set_profile(
@@ -317,7 +319,7 @@ def set_flags(
         change = "administrator" if is_admin else "no administrator"
         note(connection, "user.edit", get_namespace_name(connection, account_id), change=change)
     if is_active is not None:
-        more = {} if is_active else {"stamp": new_stamp()}
+        more = {} if is_active else {"stamp": make_stamp()}
         _update(connection, account_id, is_active=is_active, **more)
         change = "switched on" if is_active else "switched off"
         change += f" ({why})" if why else ""
@@ -332,7 +334,7 @@ def remove(connection: Connection, name: str) -> None:
     """Raises UserNotFound, OwnsRepositories, LastOwner."""
     account = get(connection, name)
     check_empty(connection, name, account.id)
-    for organisation in sole_ownerships(connection, account.id):
+    for organisation in list_sole_ownerships(connection, account.id):
         raise LastOwner(name, organisation)
     remove_namespace(connection, account.id)
     note(connection, "user.delete", name)

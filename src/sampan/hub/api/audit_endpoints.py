@@ -5,34 +5,34 @@ from typing import Any
 from aiohttp import web
 from sqlalchemy import Connection
 
-from sampan.hub.api.calls import Call, answer, moment_ns
-from sampan.hub.audit.entries import Entry, Wanted, grouped, list_entries
+from sampan.hub.api.calls import ApiCall, answer, parse_time_ns
+from sampan.hub.audit.entries import AuditEntry, AuditFilter, group_actions, list_entries
 from sampan.hub.tidying.rules import check_governs
 
 PAGE_SIZE = 25
 _GROUPS = {"repo": "Repository", "org": "Organization", "user": "Account", "token": "Access token"}
 
 
-async def list_logs(call: Call) -> web.Response:
+async def list_logs(call: ApiCall) -> web.Response:
     call.account()
     name, part = call.text("account"), call.part(PAGE_SIZE)
-    wanted = Wanted(
+    wanted = AuditFilter(
         namespace=name,
         action=call.query("action"),
         name=call.query("name"),
         actor=call.query("actor"),
-        from_ns=moment_ns(call.query("from"), "from"),
-        to_ns=moment_ns(call.query("to"), "to"),
+        from_ns=parse_time_ns(call.query("from"), "from"),
+        to_ns=parse_time_ns(call.query("to"), "to"),
     )
 
-    def work(connection: Connection) -> list[Entry]:
+    def work(connection: Connection) -> list[AuditEntry]:
         check_governs(connection, call.caller, name)
         return list_entries(connection, wanted, limit=part.size, offset=part.offset)[0]
 
     return answer({"logs": [_describe_entry(each) for each in await call.read(work)]})
 
 
-def _describe_entry(entry: Entry) -> dict[str, Any]:
+def _describe_entry(entry: AuditEntry) -> dict[str, Any]:
     asked_from = {"address": entry.address, "token": entry.token}
     return {
         "account": entry.namespace,
@@ -45,7 +45,7 @@ def _describe_entry(entry: Entry) -> dict[str, Any]:
     }
 
 
-async def list_actions(call: Call) -> web.Response:
+async def list_actions(call: ApiCall) -> web.Response:
     name = call.text("account")
     call.account()
     await call.read(lambda connection: check_governs(connection, call.caller, name))
@@ -57,6 +57,6 @@ async def list_actions(call: Call) -> web.Response:
                 for each, label in actions
             ],
         }
-        for group, actions in grouped()
+        for group, actions in group_actions()
     }
     return answer({"actions": found})

@@ -7,14 +7,14 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
-from sampan.hub.api.calls import Call, answer, nothing
-from sampan.hub.api.routes import Endpoint
-from sampan.hub.api.shapes import time_text
+from sampan.hub.api.calls import ApiCall, answer, answer_empty
+from sampan.hub.api.routes import ApiRoute
+from sampan.hub.api.shapes import format_time
 from sampan.hub.automation.builds import queue, sources
-from sampan.hub.automation.builds.queue import Build, State
+from sampan.hub.automation.builds.manual import start_builds
+from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
 from sampan.hub.automation.builds.remotes import parse_remote
-from sampan.hub.automation.builds.rules import BRANCH, Rule
-from sampan.hub.automation.builds.starting import start_builds
+from sampan.hub.automation.builds.rules import BRANCH, BuildRule
 from sampan.hub.automation.rights import name_source_holder
 from sampan.hub.automation.service import Automation
 
@@ -48,7 +48,7 @@ class _Start(msgspec.Struct, frozen=True):
     source_type: str = BRANCH
 
 
-def build_shape(found: Build) -> dict[str, Any]:
+def build_shape(found: AutomatedBuild) -> dict[str, Any]:
     return {
         "id": found.id,
         "state": found.state,
@@ -63,9 +63,9 @@ def build_shape(found: Build) -> dict[str, Any]:
         "requested_by": found.requested_by,
         "attempts": found.attempts,
         "digest": found.digest,
-        "created": time_text(found.created_ns),
-        "started": time_text(found.started_ns),
-        "finished": time_text(found.finished_ns),
+        "created": format_time(found.created_ns),
+        "started": format_time(found.started_ns),
+        "finished": format_time(found.finished_ns),
     }
 
 
@@ -73,21 +73,21 @@ class BuildEndpoints:
     def __init__(self, automation: Automation) -> None:
         self._automation = automation
 
-    def endpoints(self) -> tuple[Endpoint, ...]:
+    def endpoints(self) -> tuple[ApiRoute, ...]:
         one = _BUILDS + "/{id}"
         return (
-            Endpoint("GET", _SOURCE, self.get_source, "The source that the image is built from"),
-            Endpoint("PUT", _SOURCE, self.set_source, "Link a source, or change it"),
-            Endpoint("DELETE", _SOURCE, self.unlink, "Unlink the source", 204),
-            Endpoint("GET", _BUILDS, self.list_all, "List builds"),
-            Endpoint("POST", _BUILDS, self.start, "Start builds of a branch or tag", 202),
-            Endpoint("GET", one, self.get, "One build"),
-            Endpoint("GET", one + "/log", self.get_log, "A build's log, as text"),
-            Endpoint("POST", one + "/cancel", self.cancel, "Cancel a build", 202),
+            ApiRoute("GET", _SOURCE, self.get_source, "The source that the image is built from"),
+            ApiRoute("PUT", _SOURCE, self.set_source, "Link a source, or change it"),
+            ApiRoute("DELETE", _SOURCE, self.unlink, "Unlink the source", 204),
+            ApiRoute("GET", _BUILDS, self.list_all, "List builds"),
+            ApiRoute("POST", _BUILDS, self.start, "Start builds of a branch or tag", 202),
+            ApiRoute("GET", one, self.get, "One build"),
+            ApiRoute("GET", one + "/log", self.get_log, "A build's log, as text"),
+            ApiRoute("POST", one + "/cancel", self.cancel, "Cancel a build", 202),
         )
 
     def _describe_source(
-        self, call: Call, connection: Connection, repository_id: int
+        self, call: ApiCall, connection: Connection, repository_id: int
     ) -> dict[str, Any]:
         found, sealer = sources.get(connection, repository_id), self._automation.sealer
         rules = sources.list_rules(connection, repository_id)
@@ -95,22 +95,22 @@ class BuildEndpoints:
         return {
             "source_url": found.url,
             "build_settings": [
-                {name: getattr(rule, name) for name in Rule.__slots__} for rule in rules
+                {name: getattr(rule, name) for name in BuildRule.__slots__} for rule in rules
             ],
-            "envvars": sources.arguments_of(found, sealer),
+            "envvars": sources.read_arguments(found, sealer),
             "poll_interval": found.poll_s,
             "deploy_key": found.deploy_key_public,
             "trigger_url": f"{base}/hooks/{found.trigger_id}",
             "trigger_secret": sealer.open(found.trigger_secret),
         }
 
-    async def get_source(self, call: Call) -> web.Response:
+    async def get_source(self, call: ApiCall) -> web.Response:
         def work(connection: Connection) -> dict[str, Any]:
             return self._describe_source(call, connection, call.demand(connection).repository.id)
 
         return answer(await call.read(work))
 
-    async def set_source(self, call: Call, given: _Source) -> web.Response:
+    async def set_source(self, call: ApiCall, given: _Source) -> web.Response:
         sealer = self._automation.sealer
 
         def work(connection: Connection) -> dict[str, Any]:
@@ -122,7 +122,7 @@ class BuildEndpoints:
                 sources.link(connection, repository_id, remote, who=who, sealer=sealer)
             sources.get(connection, repository_id)
             if given.build_settings is not None:
-                rules = [Rule(**msgspec.structs.asdict(each)) for each in given.build_settings]
+                rules = [BuildRule(**msgspec.structs.asdict(each)) for each in given.build_settings]
                 sources.set_rules(connection, repository_id, rules)
             if given.envvars is not None:
                 lines = "\n".join(f"{name}={value}" for name, value in given.envvars.items())
@@ -134,24 +134,24 @@ class BuildEndpoints:
 
         return answer(await call.write(work))
 
-    async def unlink(self, call: Call) -> web.Response:
+    async def unlink(self, call: ApiCall) -> web.Response:
         def work(connection: Connection) -> None:
             sources.unlink(connection, call.demand(connection).repository.id)
 
         await call.write(work)
-        return nothing()
+        return answer_empty()
 
-    async def list_all(self, call: Call) -> web.Response:
+    async def list_all(self, call: ApiCall) -> web.Response:
         part = call.part()
 
-        def work(connection: Connection) -> tuple[list[Build], int]:
+        def work(connection: Connection) -> tuple[list[AutomatedBuild], int]:
             repository_id = call.demand(connection).repository.id
             return queue.list_builds(connection, repository_id, limit=part.size, offset=part.offset)
 
         found, count = await call.read(work)
         return call.page(part, count, [build_shape(each) for each in found])
 
-    async def start(self, call: Call, given: _Start) -> web.Response:
+    async def start(self, call: ApiCall, given: _Start) -> web.Response:
 
         def work(connection: Connection) -> list[dict[str, Any]]:
             repository_id, who = call.demand(connection).repository.id, call.account().name
@@ -164,28 +164,28 @@ class BuildEndpoints:
         self._automation.wake()
         return answer({"builds": made}, 202)
 
-    async def get(self, call: Call) -> web.Response:
+    async def get(self, call: ApiCall) -> web.Response:
         return answer(build_shape(await call.read(lambda connection: _get_build(connection, call))))
 
-    async def get_log(self, call: Call) -> web.Response:
+    async def get_log(self, call: ApiCall) -> web.Response:
         build = await call.read(lambda connection: _get_build(connection, call))
         automation = self._automation
         text = await automation.workers.run(automation.logs.read, build.id)
         return web.Response(body=text, content_type="text/plain", charset="utf-8")
 
-    async def cancel(self, call: Call) -> web.Response:
-        def work(connection: Connection) -> Build:
+    async def cancel(self, call: ApiCall) -> web.Response:
+        def work(connection: Connection) -> AutomatedBuild:
             found = _get_build(connection, call)
             queue.request_cancel(connection, found)
             return found
 
         found = await call.write(work)
-        if found.state == State.RUNNING:
+        if found.state == BuildStatus.RUNNING:
             self._automation.cancel_running(found.id)
         return answer({"id": found.id}, 202)
 
 
-def _get_build(connection: Connection, call: Call) -> Build:
+def _get_build(connection: Connection, call: ApiCall) -> AutomatedBuild:
     """Raises BuildNotFound, InvalidArgument."""
     repository_id, text = call.demand(connection).repository.id, call.text("id")
     if not (text.isascii() and text.isdecimal() and len(text) <= _DIGITS):

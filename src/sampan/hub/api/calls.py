@@ -22,12 +22,12 @@ from sampan.errors import (
     NotFound,
     SampanError,
 )
-from sampan.hub.accounts.permissions import Scope
+from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.throttle import TooManyAttempts
-from sampan.hub.accounts.users import NOBODY, Account, Caller
-from sampan.hub.auth.credentials import authorization, basic_attempt
-from sampan.hub.exchange import Exchange, Paging, describe_error, find_status
-from sampan.hub.services import Services
+from sampan.hub.accounts.users import NOBODY, Account, Principal
+from sampan.hub.auth.credentials import decode_basic, parse_authorization
+from sampan.hub.exchange import HubRequest, Paging, describe_error, find_status
+from sampan.hub.services import HubServices
 
 BODY_LIMIT_BYTES = 1 << 20
 PAGE_SIZE, PAGE_SIZE_MOST = 10, 100
@@ -44,14 +44,14 @@ class NoSuchPage(NotFound):
 
 
 class NeedsScope(Denied):
-    def __init__(self, scope: Scope) -> None:
+    def __init__(self, scope: TokenScope) -> None:
         super().__init__(f"access token scope {scope} is needed")
 
 
-class Call(Exchange):
+class ApiCall(HubRequest):
     """One request to the HTTP API."""
 
-    def account(self, *, least: Scope | None = None) -> Account:
+    def account(self, *, least: TokenScope | None = None) -> Account:
         """Return the signed-in account; an access token must have the scope `least`. Raises
         Unauthenticated, NeedsScope.
         """
@@ -106,11 +106,11 @@ def answer(body: Any, status: int = 200) -> web.Response:
     )
 
 
-def nothing(status: int = 204) -> web.Response:
+def answer_empty(status: int = 204) -> web.Response:
     return web.Response(status=status)
 
 
-def failure(error: SampanError) -> web.Response:
+def answer_error(error: SampanError) -> web.Response:
     status, text = find_status(error)[0], describe_error(error)
     response = answer({"detail": text, "message": text}, status)
     if isinstance(error, TooManyAttempts):
@@ -120,7 +120,7 @@ def failure(error: SampanError) -> web.Response:
     return response
 
 
-def moment_ns(text: str, what: str) -> int:
+def parse_time_ns(text: str, what: str) -> int:
     """Parse an RFC 3339 time of the field `what`; "" gives 0. Raises InvalidArgument."""
     if not text:
         return 0
@@ -133,11 +133,11 @@ def moment_ns(text: str, what: str) -> int:
     return min(max(int(moment.timestamp()), 0) * 10**9, LAST_NS)
 
 
-async def caller_of(request: web.Request, services: Services) -> Caller:
+async def authenticate(request: web.Request, services: HubServices) -> Principal:
     """Check the request's credentials, if any. Raises Unauthenticated, TooManyAttempts."""
-    given = authorization(request)
+    given = parse_authorization(request)
     if given.scheme == "basic":
-        attempt = basic_attempt(request, given.value)
+        attempt = decode_basic(request, given.value)
         return await services.workers.run(services.logins.check, attempt)
     if given.scheme:
         return await services.workers.run(services.logins.by_api_token, given.value)

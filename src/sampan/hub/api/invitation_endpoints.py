@@ -11,12 +11,12 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import Denied, InvalidArgument
-from sampan.hub.accounts import codes, invitations, organisations, users
+from sampan.hub.accounts import invitations, organisations, two_factor, users
 from sampan.hub.accounts.invitations import Invited
 from sampan.hub.accounts.names import check_password
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.api import shapes
-from sampan.hub.api.calls import Call, answer, nothing
+from sampan.hub.api.calls import ApiCall, answer, answer_empty
 from sampan.hub.api.organisation_endpoints import change, read_answer
 from sampan.hub.automation.handover import change_rights
 
@@ -47,11 +47,11 @@ def _describe(found: Invited) -> dict[str, Any]:
         "org": found.organisation,
         "team": found.link.team,
         "role": found.link.role,
-        "created_at": shapes.time_text(found.link.created_ns),
+        "created_at": shapes.format_time(found.link.created_ns),
     }
 
 
-def _send(call: Call, found: Invited, secret: str) -> dict[str, Any]:
+def _send(call: ApiCall, found: Invited, secret: str) -> dict[str, Any]:
     """Mail the invitation and return its description, which has the link if there is no mail."""
     post, link = call.services.post, found.link
     if not post.is_on:
@@ -62,7 +62,7 @@ def _send(call: Call, found: Invited, secret: str) -> dict[str, Any]:
     return _describe(found)
 
 
-async def invite(call: Call, given: _Invitations) -> web.Response:
+async def invite(call: ApiCall, given: _Invitations) -> web.Response:
     account = call.account()
     if len(given.invitees) > INVITEES_MOST:
         raise InvalidArgument(f"at most {INVITEES_MOST} invitees at once")
@@ -92,7 +92,7 @@ def _invite_one(
     """Invite one person; return the status in Docker Hub's words, and the link's secret."""
     is_address = "@" in invitee
     account = (users.find_by_email if is_address else users.find)(connection, invitee.lower())
-    if account and organisations.role_of(connection, organisation.id, account.id):
+    if account and organisations.find_role(connection, organisation.id, account.id):
         return "existing_org_member", ""
     email = invitee if is_address else (account.email if account else "")
     try:
@@ -104,7 +104,7 @@ def _invite_one(
         return "invalid_email_or_docker_id", ""
 
 
-async def list_invitations(call: Call) -> web.Response:
+async def list_invitations(call: ApiCall) -> web.Response:
     def work(connection: Connection, found: Organisation) -> list[dict[str, Any]]:
         pending = invitations.list_invitations(connection, found)
         return [_describe(Invited(link, found.name)) for link in pending]
@@ -112,7 +112,7 @@ async def list_invitations(call: Call) -> web.Response:
     return answer({"data": await change(call, work)})
 
 
-def _get_own(connection: Connection, call: Call) -> tuple[Invited, Organisation | None]:
+def _get_own(connection: Connection, call: ApiCall) -> tuple[Invited, Organisation | None]:
     """Return the path's invitation and its organisation, if the caller may change it."""
     found = invitations.get(connection, call.text("id"))
     if found.organisation:
@@ -124,7 +124,7 @@ def _get_own(connection: Connection, call: Call) -> tuple[Invited, Organisation 
     return found, None
 
 
-async def withdraw(call: Call) -> web.Response:
+async def withdraw(call: ApiCall) -> web.Response:
     call.account()
 
     def work(connection: Connection) -> None:
@@ -132,10 +132,10 @@ async def withdraw(call: Call) -> web.Response:
         invitations.withdraw(connection, found.link.id, organisation)
 
     await call.write(work)
-    return nothing()
+    return answer_empty()
 
 
-async def resend(call: Call) -> web.Response:
+async def resend(call: ApiCall) -> web.Response:
     """Send the invitation again with a new link, which replaces the old one."""
     call.services.post.count_caused(call.account().name)
 
@@ -145,16 +145,16 @@ async def resend(call: Call) -> web.Response:
 
     found, secret = await call.write(work)
     shape = _send(call, found, secret)
-    return answer(shape) if "invite_url" in shape else nothing()
+    return answer(shape) if "invite_url" in shape else answer_empty()
 
 
-def _demand_administrator(call: Call) -> None:
+def _demand_administrator(call: ApiCall) -> None:
     call.account()
     if not call.caller.is_admin:
         raise Denied("only administrators of the hub may do that")
 
 
-async def set_password(call: Call, given: _Password) -> web.Response:
+async def set_password(call: ApiCall, given: _Password) -> web.Response:
     _demand_administrator(call)
     name = call.text("username")
     services = call.services
@@ -162,17 +162,19 @@ async def set_password(call: Call, given: _Password) -> web.Response:
         services.passwords.hash, check_password(given.password, name=name)
     )
     await call.write(lambda c: users.set_password(c, users.get(c, name).id, hashed))
-    return nothing()
+    return answer_empty()
 
 
-async def turn_codes_off(call: Call) -> web.Response:
+async def turn_codes_off(call: ApiCall) -> web.Response:
     _demand_administrator(call)
     name = call.text("username")
-    await call.write(lambda connection: codes.turn_off(connection, users.get(connection, name)))
-    return nothing()
+    await call.write(
+        lambda connection: two_factor.turn_off(connection, users.get(connection, name))
+    )
+    return answer_empty()
 
 
-async def edit_organisation(call: Call, given: _Organisation) -> web.Response:
+async def edit_organisation(call: ApiCall, given: _Organisation) -> web.Response:
     account = call.account()
 
     def work(connection: Connection, found: Organisation) -> Organisation:
@@ -181,4 +183,4 @@ async def edit_organisation(call: Call, given: _Organisation) -> web.Response:
         change_rights(connection, change, read_answer(call), namespace_id=found.id)
         return organisations.get(connection, found.name)
 
-    return answer(shapes.organisation(await change(call, work)))
+    return answer(shapes.describe_organisation(await change(call, work)))

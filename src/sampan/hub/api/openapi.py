@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec import Struct, inspect
 
-from sampan.hub.api.routes import Endpoint
+from sampan.hub.api.routes import ApiRoute
 
 _HOLE = re.compile(r"\{(\w+)\}")
 _PAGED = ("List ", "Search repositories", "Team members", "The account's")
@@ -35,7 +35,7 @@ class _Page(Struct):
     results: list[dict[str, Any]]
 
 
-def describe(endpoints: Iterable[Endpoint], *, version: str, server: str) -> dict[str, Any]:
+def describe(endpoints: Iterable[ApiRoute], *, version: str, server: str) -> dict[str, Any]:
     paths: dict[str, dict[str, Any]] = {}
     for endpoint in endpoints:
         operation = _describe_operation(endpoint)
@@ -59,7 +59,7 @@ def describe(endpoints: Iterable[Endpoint], *, version: str, server: str) -> dic
     }
 
 
-def _describe_operation(endpoint: Endpoint) -> dict[str, Any]:
+def _describe_operation(endpoint: ApiRoute) -> dict[str, Any]:
     words = re.sub(r"[^a-z0-9]+", "-", f"{endpoint.method}-{endpoint.path}".lower()).strip("-")
     operation: dict[str, Any] = {
         "operationId": words,
@@ -80,11 +80,11 @@ def _describe_operation(endpoint: Endpoint) -> dict[str, Any]:
     return operation
 
 
-def _is_paged(endpoint: Endpoint) -> bool:
+def _is_paged(endpoint: ApiRoute) -> bool:
     return endpoint.method == "GET" and endpoint.summary.startswith(_PAGED)
 
 
-def _describe_success(endpoint: Endpoint) -> dict[str, Any]:
+def _describe_success(endpoint: ApiRoute) -> dict[str, Any]:
     if endpoint.success == 204 or endpoint.method == "HEAD":
         return {"description": endpoint.summary}
     schema = {"$ref": "#/components/schemas/Page"} if _is_paged(endpoint) else {"type": "object"}

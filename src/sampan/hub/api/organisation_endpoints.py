@@ -19,7 +19,7 @@ from sampan.hub.accounts.invitations import check_role
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.teams import Team
 from sampan.hub.api import shapes
-from sampan.hub.api.calls import Call, answer, nothing
+from sampan.hub.api.calls import ApiCall, answer, answer_empty
 from sampan.hub.automation.handover import Answer, change_member
 
 Result = TypeVar("Result")
@@ -38,7 +38,7 @@ class _RoleBody(msgspec.Struct, frozen=True):
     role: str = ""
 
 
-async def change(call: Call, work: Callable[[Connection, Organisation], Result]) -> Result:
+async def change(call: ApiCall, work: Callable[[Connection, Organisation], Result]) -> Result:
     """Run `work` in a write transaction, if the caller owns the path's organisation."""
     call.account()
     name = call.text("org_name")
@@ -50,7 +50,7 @@ async def change(call: Call, work: Callable[[Connection, Organisation], Result])
     return await call.write(enter)
 
 
-async def _look(call: Call, work: Callable[[Connection, Organisation], Result]) -> Result:
+async def _look(call: ApiCall, work: Callable[[Connection, Organisation], Result]) -> Result:
     """Run `work` in a read transaction, if the caller is a member of the path's organisation."""
     call.account()
     name = call.text("org_name")
@@ -59,13 +59,13 @@ async def _look(call: Call, work: Callable[[Connection, Organisation], Result]) 
     )
 
 
-async def get_organisation(call: Call) -> web.Response:
+async def get_organisation(call: ApiCall) -> web.Response:
     name = call.text("org_name")
     found = await call.read(lambda connection: organisations.get(connection, name))
-    return answer(shapes.organisation(found))
+    return answer(shapes.describe_organisation(found))
 
 
-async def list_members(call: Call) -> web.Response:
+async def list_members(call: ApiCall) -> web.Response:
     part = call.part()
     members = await _look(
         call, lambda connection, found: organisations.list_members(connection, found.id)
@@ -77,11 +77,11 @@ async def list_members(call: Call) -> web.Response:
         if wanted in f"{each.name} {each.full_name} {each.email}".lower()
         and (not role or each.role.value == role)
     ]
-    rows = [shapes.member(each) for each in part.cut(chosen)]
+    rows = [shapes.describe_member(each) for each in part.cut(chosen)]
     return call.page(part, len(chosen), rows)
 
 
-async def export_members(call: Call) -> web.Response:
+async def export_members(call: ApiCall) -> web.Response:
     members = await change(
         call, lambda connection, found: organisations.list_members(connection, found.id)
     )
@@ -103,7 +103,7 @@ def _defuse(cell: str) -> str:
     return f"'{cell}" if cell[:1] in {"=", "+", "-", "@", "\t", "\r"} else cell
 
 
-def read_answer(call: Call) -> Answer:
+def read_answer(call: ApiCall) -> Answer:
     """Read from the query what becomes of webhooks and builds that a change would stop.
 
     By default they stop, since scripts written for Docker Hub don't know the question.
@@ -114,52 +114,52 @@ def read_answer(call: Call) -> Answer:
     return Answer(given)
 
 
-async def set_member(call: Call, given: _RoleBody) -> web.Response:
+async def set_member(call: ApiCall, given: _RoleBody) -> web.Response:
     role, name = check_role(given.role), call.text("username")
 
     def work(connection: Connection, found: Organisation) -> dict[str, Any]:
         change_member(connection, found, name, role, read_answer(call))
         members = organisations.list_members(connection, found.id)
-        return shapes.member(next(each for each in members if each.name == name))
+        return shapes.describe_member(next(each for each in members if each.name == name))
 
     return answer(await change(call, work))
 
 
-async def remove_member(call: Call) -> web.Response:
+async def remove_member(call: ApiCall) -> web.Response:
     name = call.text("username")
     await change(
         call, lambda connection, org: change_member(connection, org, name, None, read_answer(call))
     )
-    return nothing()
+    return answer_empty()
 
 
-async def list_teams(call: Call) -> web.Response:
+async def list_teams(call: ApiCall) -> web.Response:
     part = call.part()
     found = await _look(call, lambda connection, org: teams.list_teams(connection, org.id))
     chosen = part.cut(found)
-    return call.page(part, len(found), list(map(shapes.team, chosen)))
+    return call.page(part, len(found), list(map(shapes.describe_team, chosen)))
 
 
-async def create_team(call: Call, given: _TeamBody) -> web.Response:
+async def create_team(call: ApiCall, given: _TeamBody) -> web.Response:
     made = await change(
         call,
         lambda connection, org: teams.create(
             connection, org, given.name or "", given.description or ""
         ),
     )
-    return answer(shapes.team(made), 201)
+    return answer(shapes.describe_team(made), 201)
 
 
-def _get_team(connection: Connection, call: Call, org: Organisation) -> Team:
+def _get_team(connection: Connection, call: ApiCall, org: Organisation) -> Team:
     return teams.get(connection, org, call.text("group_name"))
 
 
-async def get_team(call: Call) -> web.Response:
+async def get_team(call: ApiCall) -> web.Response:
     found = await _look(call, lambda connection, org: _get_team(connection, call, org))
-    return answer(shapes.team(found))
+    return answer(shapes.describe_team(found))
 
 
-async def edit_team(call: Call, given: _TeamBody) -> web.Response:
+async def edit_team(call: ApiCall, given: _TeamBody) -> web.Response:
 
     def work(connection: Connection, org: Organisation) -> Team:
         found = _get_team(connection, call, org)
@@ -169,17 +169,17 @@ async def edit_team(call: Call, given: _TeamBody) -> web.Response:
         teams.edit(connection, found, name=name, description=text)
         return teams.get(connection, org, name)
 
-    return answer(shapes.team(await change(call, work)))
+    return answer(shapes.describe_team(await change(call, work)))
 
 
-async def remove_team(call: Call) -> web.Response:
+async def remove_team(call: ApiCall) -> web.Response:
     await change(
         call, lambda connection, org: teams.remove(connection, _get_team(connection, call, org))
     )
-    return nothing()
+    return answer_empty()
 
 
-async def list_team_members(call: Call) -> web.Response:
+async def list_team_members(call: ApiCall) -> web.Response:
     part = call.part()
     found = await _look(
         call,
@@ -192,7 +192,7 @@ async def list_team_members(call: Call) -> web.Response:
     return call.page(part, len(found), rows)
 
 
-async def add_team_member(call: Call, given: _MemberBody) -> web.Response:
+async def add_team_member(call: ApiCall, given: _MemberBody) -> web.Response:
 
     def work(connection: Connection, org: Organisation) -> None:
         account = users.get(connection, given.member)
@@ -202,10 +202,10 @@ async def add_team_member(call: Call, given: _MemberBody) -> web.Response:
     return answer({"username": given.member})
 
 
-async def remove_team_member(call: Call) -> web.Response:
+async def remove_team_member(call: ApiCall) -> web.Response:
     def work(connection: Connection, org: Organisation) -> None:
         account = users.get(connection, call.text("username"))
         teams.remove_member(connection, _get_team(connection, call, org), account)
 
     await change(call, work)
-    return nothing()
+    return answer_empty()

@@ -7,10 +7,10 @@ from aiohttp import web
 
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import organisation_tokens as tokens
-from sampan.hub.accounts.limits import Limit, make_limits
-from sampan.hub.accounts.permissions import Scope
+from sampan.hub.accounts.limits import RepositoryLimit, make_limits
+from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.api import shapes
-from sampan.hub.api.calls import Call, answer, moment_ns, nothing
+from sampan.hub.api.calls import ApiCall, answer, answer_empty, parse_time_ns
 from sampan.hub.api.organisation_endpoints import change
 
 PULL, PUSH = "scope-image-pull", "scope-image-push"
@@ -37,18 +37,20 @@ class _Change(msgspec.Struct, frozen=True):
     resources: list[_Resource] | None = None
 
 
-def _make_limits(resources: list[_Resource]) -> list[Limit]:
+def _make_limits(resources: list[_Resource]) -> list[RepositoryLimit]:
     """Raises InvalidArgument."""
-    found: list[Limit] = []
+    found: list[RepositoryLimit] = []
     for each in resources:
         if each.type != "TYPE_REPO" or not each.scopes or not set(each.scopes) <= {PULL, PUSH}:
             raise InvalidArgument(f"resources have the type TYPE_REPO and scopes {PULL}, {PUSH}")
         if each.path != EVERY_PUBLIC:
-            found += make_limits([each.path], Scope.WRITE if PUSH in each.scopes else Scope.READ)
+            found += make_limits(
+                [each.path], TokenScope.WRITE if PUSH in each.scopes else TokenScope.READ
+            )
     return found
 
 
-async def list_tokens(call: Call) -> web.Response:
+async def list_tokens(call: ApiCall) -> web.Response:
     part = call.part()
     found, count = await change(
         call,
@@ -56,11 +58,11 @@ async def list_tokens(call: Call) -> web.Response:
             connection, org, limit=part.size, offset=part.offset
         ),
     )
-    return call.page(part, count, list(map(shapes.organisation_token, found)), total=count)
+    return call.page(part, count, list(map(shapes.describe_organisation_token, found)), total=count)
 
 
-async def create_token(call: Call, given: _New) -> web.Response:
-    expires_ns = moment_ns(given.expires_at or "", "expires_at") or None
+async def create_token(call: ApiCall, given: _New) -> web.Response:
+    expires_ns = parse_time_ns(given.expires_at or "", "expires_at") or None
     token, value = await change(
         call,
         lambda connection, org: tokens.create(
@@ -72,17 +74,17 @@ async def create_token(call: Call, given: _New) -> web.Response:
             expires_ns=expires_ns,
         ),
     )
-    return answer(shapes.organisation_token(token, value=value), 201)
+    return answer(shapes.describe_organisation_token(token, value=value), 201)
 
 
-async def get_token(call: Call) -> web.Response:
+async def get_token(call: ApiCall) -> web.Response:
     found = await change(
         call, lambda connection, org: tokens.get(connection, org, call.text("uuid"))
     )
-    return answer(shapes.organisation_token(found))
+    return answer(shapes.describe_organisation_token(found))
 
 
-async def edit_token(call: Call, given: _Change) -> web.Response:
+async def edit_token(call: ApiCall, given: _Change) -> web.Response:
     changes: dict[str, Any] = {
         name: getattr(given, name)
         for name in ("label", "description", "is_active")
@@ -93,9 +95,9 @@ async def edit_token(call: Call, given: _Change) -> web.Response:
     found = await change(
         call, lambda connection, org: tokens.edit(connection, org, call.text("uuid"), **changes)
     )
-    return answer(shapes.organisation_token(found))
+    return answer(shapes.describe_organisation_token(found))
 
 
-async def remove_token(call: Call) -> web.Response:
+async def remove_token(call: ApiCall) -> web.Response:
     await change(call, lambda connection, org: tokens.remove(connection, org, call.text("uuid")))
-    return nothing()
+    return answer_empty()

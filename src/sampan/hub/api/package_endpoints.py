@@ -7,15 +7,15 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, NotFound
-from sampan.hub.api.calls import Call, answer
-from sampan.hub.contents.searching import Inventory, check_nothing, find_images, find_inventory
+from sampan.hub.api.calls import ApiCall, answer
+from sampan.hub.contents.search import ScanResult, check_nothing, find_images, find_inventory
 from sampan.hub.repositories import tags
 
 
-async def list_packages(call: Call) -> web.Response:
+async def list_packages(call: ApiCall) -> web.Response:
     """List a tag's packages and vulnerabilities; `?digest=` chooses the platform."""
 
-    def work(connection: Connection) -> tuple[str, Inventory | None]:
+    def work(connection: Connection) -> tuple[str, ScanResult | None]:
         found = call.see(connection).repository
         tag = tags.get_tag(connection, found.id, found.path, call.text("tag"))
         digests = [each.digest for each in tag.platforms]
@@ -48,7 +48,7 @@ async def list_packages(call: Call) -> web.Response:
     )
 
 
-async def search_packages(call: Call) -> web.Response:
+async def search_packages(call: ApiCall) -> web.Response:
     words, part = call.query("q"), call.part()
     if not words.strip():
         raise InvalidArgument("q is the name of a package, and a version if wanted")

@@ -9,11 +9,11 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import teams
-from sampan.hub.accounts.standing import Seen, see
+from sampan.hub.accounts.repository_access import Seen, require_readable
 from sampan.hub.api import shapes
-from sampan.hub.api.calls import Call, answer, nothing
+from sampan.hub.api.calls import ApiCall, answer, answer_empty
 from sampan.hub.exchange import Paging
-from sampan.hub.repositories import attached, catalog, edits, moving, tags
+from sampan.hub.repositories import attachments, catalog, edits, moves, tags
 from sampan.hub.tidying import rules
 
 _LIST_ORDER = {
@@ -67,11 +67,11 @@ class _Privacy(msgspec.Struct, frozen=True):
     is_private: bool
 
 
-async def list_repositories(call: Call) -> web.Response:
+async def list_repositories(call: ApiCall) -> web.Response:
     namespace, part = call.text("namespace"), call.part()
 
     def work(connection: Connection) -> tuple[list[dict[str, Any]], int]:
-        found = catalog.in_namespace(
+        found = catalog.list_in_namespace(
             connection,
             call.caller,
             namespace,
@@ -80,9 +80,10 @@ async def list_repositories(call: Call) -> web.Response:
             limit=part.size,
             offset=part.offset,
         )
-        sizes = catalog.stored_bytes(connection, found.repositories)
+        sizes = catalog.count_stored_bytes(connection, found.repositories)
         rows = [
-            shapes.repository_row(each, storage_size=sizes[each.id]) for each in found.repositories
+            shapes.describe_listed_repository(each, storage_size=sizes[each.id])
+            for each in found.repositories
         ]
         return rows, found.count
 
@@ -90,7 +91,7 @@ async def list_repositories(call: Call) -> web.Response:
     return call.page(part, count, rows)
 
 
-async def create_repository(call: Call, given: _NewRepository) -> web.Response:
+async def create_repository(call: ApiCall, given: _NewRepository) -> web.Response:
     namespace = call.request.match_info.get("namespace") or given.namespace
     account = call.account()
 
@@ -105,41 +106,43 @@ async def create_repository(call: Call, given: _NewRepository) -> web.Response:
             full_description=given.full_description or "",
             plan=call.services.plan,
         )
-        return detail(connection, call, see(connection, call.caller, made.namespace, made.name))
+        return read_details(
+            connection, call, require_readable(connection, call.caller, made.namespace, made.name)
+        )
 
     return answer(await call.write(work), 201)
 
 
-async def get_repository(call: Call) -> web.Response:
+async def get_repository(call: ApiCall) -> web.Response:
     def work(connection: Connection) -> dict[str, object]:
-        return detail(connection, call, call.see(connection))
+        return read_details(connection, call, call.see(connection))
 
     shape = await call.read(work)
-    return nothing(200) if call.request.method == "HEAD" else answer(shape)
+    return answer_empty(200) if call.request.method == "HEAD" else answer(shape)
 
 
-def detail(connection: Connection, call: Call, seen: Seen) -> dict[str, object]:
+def read_details(connection: Connection, call: ApiCall, seen: Seen) -> dict[str, object]:
     repository_id, mine = seen.repository.id, [seen.repository]
-    return shapes.repository_detail(
+    return shapes.describe_repository(
         seen,
-        collaborators=len(teams.collaborators_on(connection, repository_id)),
+        collaborators=len(teams.list_collaborators(connection, repository_id)),
         starred=catalog.has_starred(connection, call.caller, repository_id),
-        storage_size=catalog.stored_bytes(connection, mine)[repository_id],
-        automated=bool(catalog.automated(connection, mine)),
-        immutable=rules.immutable_of(connection, repository_id),
+        storage_size=catalog.count_stored_bytes(connection, mine)[repository_id],
+        automated=bool(catalog.filter_automated(connection, mine)),
+        immutable=rules.read_immutable(connection, repository_id),
     )
 
 
-async def edit_repository(call: Call, given: _Change) -> web.Response:
+async def edit_repository(call: ApiCall, given: _Change) -> web.Response:
     call.account()
 
     def work(connection: Connection) -> dict[str, object]:
         path = call.repository
         if given.name is not None:
-            moving.rename(connection, call.caller, *path, to=given.name)
+            moves.rename(connection, call.caller, *path, to=given.name)
         if given.namespace is not None:
             to, plan = given.namespace, call.services.plan
-            moving.transfer(connection, call.caller, *path, to=to, plan=plan)
+            moves.transfer(connection, call.caller, *path, to=to, plan=plan)
         edits.edit(
             connection,
             call.caller,
@@ -152,12 +155,12 @@ async def edit_repository(call: Call, given: _Change) -> web.Response:
         if given.immutable is not None:
             found = call.see(connection).repository
             rules.set_immutable(connection, found.id, given.immutable)
-        return detail(connection, call, call.see(connection))
+        return read_details(connection, call, call.see(connection))
 
     return answer(await call.write(work))
 
 
-async def set_privacy(call: Call, given: _Privacy) -> web.Response:
+async def set_privacy(call: ApiCall, given: _Privacy) -> web.Response:
     call.account()
     await call.write(
         lambda connection: edits.edit(
@@ -171,7 +174,7 @@ async def set_privacy(call: Call, given: _Privacy) -> web.Response:
     return answer({})
 
 
-async def remove_repository(call: Call) -> web.Response:
+async def remove_repository(call: ApiCall) -> web.Response:
     call.account()
     uploads = await call.write(
         lambda connection: edits.remove(connection, call.caller, *call.repository)
@@ -180,15 +183,15 @@ async def remove_repository(call: Call) -> web.Response:
     return answer({}, 202)
 
 
-async def set_star(call: Call) -> web.Response:
+async def set_star(call: ApiCall) -> web.Response:
     on = call.request.method != "DELETE"
     await call.write(
         lambda connection: edits.set_star(connection, call.caller, *call.repository, on=on)
     )
-    return nothing()
+    return answer_empty()
 
 
-async def list_tags(call: Call) -> web.Response:
+async def list_tags(call: ApiCall) -> web.Response:
     part = call.part()
 
     def work(connection: Connection) -> tuple[list[dict[str, object]], int]:
@@ -201,27 +204,27 @@ async def list_tags(call: Call) -> web.Response:
             limit=part.size,
             offset=part.offset,
         )
-        beside = attached.of_tags(connection, repository.id, found)
-        return [shapes.tag_detail(repository, tag, beside[tag.name]) for tag in found], count
+        beside = attachments.list_for_tags(connection, repository.id, found)
+        return [shapes.describe_tag(repository, tag, beside[tag.name]) for tag in found], count
 
     rows, count = await call.read(work)
     if call.request.method == "HEAD":
-        return nothing(200)
+        return answer_empty(200)
     return call.page(part, count, rows)
 
 
-async def get_tag(call: Call) -> web.Response:
+async def get_tag(call: ApiCall) -> web.Response:
     def work(connection: Connection) -> dict[str, object]:
         repository = call.see(connection).repository
         tag = tags.get_tag(connection, repository.id, repository.path, call.text("tag"))
-        beside = attached.of_tags(connection, repository.id, [tag])
-        return shapes.tag_detail(repository, tag, beside[tag.name])
+        beside = attachments.list_for_tags(connection, repository.id, [tag])
+        return shapes.describe_tag(repository, tag, beside[tag.name])
 
     shape = await call.read(work)
-    return nothing(200) if call.request.method == "HEAD" else answer(shape)
+    return answer_empty(200) if call.request.method == "HEAD" else answer(shape)
 
 
-async def remove_tag(call: Call) -> web.Response:
+async def remove_tag(call: ApiCall) -> web.Response:
     call.account()
     short = call.services.room.is_short()
     await call.write(
@@ -234,21 +237,21 @@ async def remove_tag(call: Call) -> web.Response:
             disk_is_short=short,
         )
     )
-    return nothing()
+    return answer_empty()
 
 
-async def search_repositories(call: Call) -> web.Response:
+async def search_repositories(call: ApiCall) -> web.Response:
     part = call.part()
-    rows, count = await _search(call, call.query("query"), shapes.found_row, part)
+    rows, count = await _search(call, call.query("query"), shapes.describe_search_result, part)
     return call.page(part, count, rows)
 
 
 async def _search(
-    call: Call, words: str, shape: Callable[..., dict[str, Any]], part: Paging
+    call: ApiCall, words: str, shape: Callable[..., dict[str, Any]], part: Paging
 ) -> tuple[list[dict[str, Any]], int]:
     def work(connection: Connection) -> tuple[list[dict[str, Any]], int]:
         found = catalog.search(connection, call.caller, words, limit=part.size, offset=part.offset)
-        linked = catalog.automated(connection, found.repositories)
+        linked = catalog.filter_automated(connection, found.repositories)
         return [
             shape(each, automated=each.id in linked) for each in found.repositories
         ], found.count
@@ -256,12 +259,14 @@ async def _search(
     return await call.read(work)
 
 
-async def search_index(call: Call) -> web.Response:
+async def search_index(call: ApiCall) -> web.Response:
     """Answer `docker search`."""
     asked = call.query("n", "25")
     if not (asked.isdecimal() and len(asked) <= 3 and 1 <= int(asked) <= 100):
         raise InvalidArgument("n is a number from 1 to 100")
-    rows, count = await _search(call, call.query("q"), shapes.index_row, Paging(1, int(asked)))
+    rows, count = await _search(
+        call, call.query("q"), shapes.describe_v1_search_result, Paging(1, int(asked))
+    )
     return answer(
         {
             "num_results": count,

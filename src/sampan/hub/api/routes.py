@@ -23,9 +23,9 @@ from sampan.hub.api import organisation_token_endpoints as org_token
 from sampan.hub.api import package_endpoints as package
 from sampan.hub.api import repository_endpoints as repository
 from sampan.hub.api import rule_endpoints as rule
-from sampan.hub.api.calls import Call, caller_of, failure
-from sampan.hub.audit.asking import identify
-from sampan.hub.services import Services
+from sampan.hub.api.calls import ApiCall, answer_error, authenticate
+from sampan.hub.audit.senders import identify
+from sampan.hub.services import HubServices
 from sampan.lib.dataclass import dataclass
 
 log = logging.getLogger(__name__)
@@ -34,7 +34,7 @@ Handler = Callable[..., Awaitable[web.StreamResponse]]  # takes a Call, and perh
 
 
 @dataclass(frozen=True, slots=True)
-class Endpoint:
+class ApiRoute:
     """One route. An `open` one ignores credentials, so a stale token can't prevent a login."""
 
     method: str
@@ -51,11 +51,11 @@ class Endpoint:
         return shape
 
 
-async def unbuilt(call: Call) -> web.StreamResponse:
+async def refuse_unbuilt(call: ApiCall) -> web.StreamResponse:
     raise Unsupported(f"{call.request.method} {call.request.path} is not supported by this hub")
 
 
-async def unknown(call: Call) -> web.StreamResponse:
+async def refuse_unknown(call: ApiCall) -> web.StreamResponse:
     raise NotFound(f"there is no {call.request.method} {call.request.path} here")
 
 
@@ -66,10 +66,10 @@ _TOKENS = "/v2/access-tokens"
 _GROUP = _ORG + "/groups/{group_name}"
 
 
-def _spell_both(methods: str, tail: str, handler: Handler, summary: str) -> list[Endpoint]:
+def _spell_both(methods: str, tail: str, handler: Handler, summary: str) -> list[ApiRoute]:
     """Make endpoints for the older and the newer spelling of a repository's path."""
     return [
-        Endpoint(method, base + tail, handler, summary)
+        ApiRoute(method, base + tail, handler, summary)
         for method in methods.split()
         for base in (_REPOSITORY, _NAMESPACED + "/{repository}")
     ]
@@ -80,80 +80,82 @@ _RETENTION = "/v2/namespaces/{namespace}/retention"
 _ORG_TOKENS = _ORG + "/access-tokens"
 
 ENDPOINTS = [
-    Endpoint("POST", "/v2/users/login", account.login, "Log in; returns a token", open=True),
-    Endpoint("POST", "/v2/users/2fa-login", account.codes_login, "Send a 2FA code", open=True),
-    Endpoint("POST", "/v2/auth/token", account.auth_token, "Log in; returns a token", open=True),
-    Endpoint("POST", "/v2/logout", account.logout, "Forget the token", open=True),
-    Endpoint("GET", "/v2/user", account.own_account, "The token's account"),
-    Endpoint("GET", "/v2/user/orgs", account.own_organisations, "The account's organisations"),
-    Endpoint("GET", "/v2/users/{username}", account.public_profile, "A public profile"),
-    Endpoint("GET", _TOKENS, account.list_tokens, "List access tokens"),
-    Endpoint("POST", _TOKENS, account.create_token, "Make an access token", 201),
-    Endpoint("GET", _TOKENS + "/{uuid}", account.get_token, "One access token"),
-    Endpoint("PATCH", _TOKENS + "/{uuid}", account.edit_token, "Rename or switch a token"),
-    Endpoint("DELETE", _TOKENS + "/{uuid}", account.remove_token, "Revoke a token", 204),
-    Endpoint("GET", "/v2/api_tokens", account.list_tokens, "List access tokens (old name)"),
-    Endpoint("POST", "/v2/api_tokens", account.create_token_old, "Make a token (old name)", 201),
-    Endpoint("GET", "/v1/search", repository.search_index, "Search, as `docker search` does"),
-    Endpoint(
+    ApiRoute("POST", "/v2/users/login", account.log_in, "Log in; returns a token", open=True),
+    ApiRoute("POST", "/v2/users/2fa-login", account.log_in_with_code, "Send a 2FA code", open=True),
+    ApiRoute(
+        "POST", "/v2/auth/token", account.issue_api_token, "Log in; returns a token", open=True
+    ),
+    ApiRoute("POST", "/v2/logout", account.log_out, "Forget the token", open=True),
+    ApiRoute("GET", "/v2/user", account.get_own_account, "The token's account"),
+    ApiRoute("GET", "/v2/user/orgs", account.list_own_organisations, "The account's organisations"),
+    ApiRoute("GET", "/v2/users/{username}", account.get_profile, "A public profile"),
+    ApiRoute("GET", _TOKENS, account.list_tokens, "List access tokens"),
+    ApiRoute("POST", _TOKENS, account.create_token, "Make an access token", 201),
+    ApiRoute("GET", _TOKENS + "/{uuid}", account.get_token, "One access token"),
+    ApiRoute("PATCH", _TOKENS + "/{uuid}", account.edit_token, "Rename or switch a token"),
+    ApiRoute("DELETE", _TOKENS + "/{uuid}", account.remove_token, "Revoke a token", 204),
+    ApiRoute("GET", "/v2/api_tokens", account.list_tokens, "List access tokens (old name)"),
+    ApiRoute("POST", "/v2/api_tokens", account.create_token_old, "Make a token (old name)", 201),
+    ApiRoute("GET", "/v1/search", repository.search_index, "Search, as `docker search` does"),
+    ApiRoute(
         "GET", "/v2/search/repositories", repository.search_repositories, "Search repositories"
     ),
-    Endpoint("POST", "/v2/repositories", repository.create_repository, "Create a repository", 201),
-    Endpoint(
+    ApiRoute("POST", "/v2/repositories", repository.create_repository, "Create a repository", 201),
+    ApiRoute(
         "GET", "/v2/repositories/{namespace}", repository.list_repositories, "List repositories"
     ),
-    Endpoint("GET", _NAMESPACED, repository.list_repositories, "List repositories"),
-    Endpoint("POST", _NAMESPACED, repository.create_repository, "Create a repository", 201),
+    ApiRoute("GET", _NAMESPACED, repository.list_repositories, "List repositories"),
+    ApiRoute("POST", _NAMESPACED, repository.create_repository, "Create a repository", 201),
     *_spell_both("GET HEAD", "", repository.get_repository, "One repository"),
     *_spell_both("PATCH", "", repository.edit_repository, "Change a repository"),
-    Endpoint("DELETE", _REPOSITORY, repository.remove_repository, "Remove a repository", 202),
-    Endpoint("PATCH", _REPOSITORY + "/privacy", repository.set_privacy, "Public or private"),
-    Endpoint("POST", _REPOSITORY + "/stars", repository.set_star, "Star a repository", 204),
-    Endpoint("DELETE", _REPOSITORY + "/stars", repository.set_star, "Take the star away", 204),
+    ApiRoute("DELETE", _REPOSITORY, repository.remove_repository, "Remove a repository", 202),
+    ApiRoute("PATCH", _REPOSITORY + "/privacy", repository.set_privacy, "Public or private"),
+    ApiRoute("POST", _REPOSITORY + "/stars", repository.set_star, "Star a repository", 204),
+    ApiRoute("DELETE", _REPOSITORY + "/stars", repository.set_star, "Take the star away", 204),
     *_spell_both("GET HEAD", "/tags", repository.list_tags, "List tags"),
     *_spell_both("GET HEAD", "/tags/{tag}", repository.get_tag, "One tag with its platforms"),
-    Endpoint("DELETE", _REPOSITORY + "/tags/{tag}", repository.remove_tag, "Remove a tag", 204),
-    Endpoint("PATCH", _RULED + "/immutabletags", rule.set_immutable, "Set immutable tags"),
-    Endpoint("POST", _RULED + "/immutabletags/verify", rule.verify_immutable, "Tags of a pattern"),
-    Endpoint("GET", _RULED + "/retention", rule.get_retention, "Get the retention rule"),
-    Endpoint("PUT", _RULED + "/retention", rule.set_retention, "Set the retention rule"),
-    Endpoint("DELETE", _RULED + "/retention", rule.set_retention, "Remove the rule", 204),
-    Endpoint("POST", _RULED + "/retention/preview", rule.preview_retention, "Preview a rule"),
-    Endpoint("GET", _RETENTION, rule.get_namespace_retention, "Get the default rule"),
-    Endpoint("PUT", _RETENTION, rule.set_namespace_retention, "Set the default rule"),
-    Endpoint("DELETE", _RETENTION, rule.set_namespace_retention, "Remove the default rule", 204),
-    Endpoint("GET", "/v2/auditlogs/{account}", audit.list_logs, "Read the audit log"),
-    Endpoint(
+    ApiRoute("DELETE", _REPOSITORY + "/tags/{tag}", repository.remove_tag, "Remove a tag", 204),
+    ApiRoute("PATCH", _RULED + "/immutabletags", rule.set_immutable, "Set immutable tags"),
+    ApiRoute("POST", _RULED + "/immutabletags/verify", rule.verify_immutable, "Tags of a pattern"),
+    ApiRoute("GET", _RULED + "/retention", rule.get_retention, "Get the retention rule"),
+    ApiRoute("PUT", _RULED + "/retention", rule.set_retention, "Set the retention rule"),
+    ApiRoute("DELETE", _RULED + "/retention", rule.set_retention, "Remove the rule", 204),
+    ApiRoute("POST", _RULED + "/retention/preview", rule.preview_retention, "Preview a rule"),
+    ApiRoute("GET", _RETENTION, rule.get_namespace_retention, "Get the default rule"),
+    ApiRoute("PUT", _RETENTION, rule.set_namespace_retention, "Set the default rule"),
+    ApiRoute("DELETE", _RETENTION, rule.set_namespace_retention, "Remove the default rule", 204),
+    ApiRoute("GET", "/v2/auditlogs/{account}", audit.list_logs, "Read the audit log"),
+    ApiRoute(
         "GET", "/v2/auditlogs/{account}/actions", audit.list_actions, "Get the logged actions"
     ),
-    Endpoint("GET", _ORG_TOKENS, org_token.list_tokens, "List an organisation's tokens"),
-    Endpoint("POST", _ORG_TOKENS, org_token.create_token, "Make an organisation's token", 201),
-    Endpoint("GET", _ORG_TOKENS + "/{uuid}", org_token.get_token, "One access token"),
-    Endpoint("PATCH", _ORG_TOKENS + "/{uuid}", org_token.edit_token, "Change a token"),
-    Endpoint("DELETE", _ORG_TOKENS + "/{uuid}", org_token.remove_token, "Revoke a token", 204),
-    Endpoint("POST", "/v2/invites/bulk", invitation.invite, "Invite people", 202),
-    Endpoint("GET", _ORG + "/invites", invitation.list_invitations, "Get open invitations"),
-    Endpoint("DELETE", "/v2/invites/{id}", invitation.withdraw, "Withdraw an invitation", 204),
-    Endpoint("PATCH", "/v2/invites/{id}/resend", invitation.resend, "Resend an invitation", 204),
-    Endpoint("PUT", "/v2/users/{username}/password", invitation.set_password, "New password", 204),
-    Endpoint("DELETE", "/v2/users/{username}/2fa", invitation.turn_codes_off, "Turn 2FA off", 204),
-    Endpoint("PATCH", _ORG, invitation.edit_organisation, "Require two-factor codes, or don't"),
-    Endpoint("GET", "/v2/search/packages", package.search_packages, "Images that have a package"),
-    Endpoint("GET", _REPOSITORY + "/tags/{tag}/packages", package.list_packages, "Get packages"),
-    Endpoint("GET", _ORG, organisation.get_organisation, "An organisation's profile"),
-    Endpoint("GET", _ORG + "/members", organisation.list_members, "List members"),
-    Endpoint("GET", _ORG + "/members/export", organisation.export_members, "Members as CSV"),
-    Endpoint("PUT", _ORG + "/members/{username}", organisation.set_member, "Set a role"),
-    Endpoint("DELETE", _ORG + "/members/{username}", organisation.remove_member, "Remove", 204),
-    Endpoint("GET", _ORG + "/groups", organisation.list_teams, "List teams"),
-    Endpoint("POST", _ORG + "/groups", organisation.create_team, "Create a team", 201),
-    Endpoint("GET", _GROUP, organisation.get_team, "One team"),
-    Endpoint("PUT", _GROUP, organisation.edit_team, "Replace a team"),
-    Endpoint("PATCH", _GROUP, organisation.edit_team, "Change a team"),
-    Endpoint("DELETE", _GROUP, organisation.remove_team, "Remove a team", 204),
-    Endpoint("GET", _GROUP + "/members", organisation.list_team_members, "Team members"),
-    Endpoint("POST", _GROUP + "/members", organisation.add_team_member, "Add to a team"),
-    Endpoint(
+    ApiRoute("GET", _ORG_TOKENS, org_token.list_tokens, "List an organisation's tokens"),
+    ApiRoute("POST", _ORG_TOKENS, org_token.create_token, "Make an organisation's token", 201),
+    ApiRoute("GET", _ORG_TOKENS + "/{uuid}", org_token.get_token, "One access token"),
+    ApiRoute("PATCH", _ORG_TOKENS + "/{uuid}", org_token.edit_token, "Change a token"),
+    ApiRoute("DELETE", _ORG_TOKENS + "/{uuid}", org_token.remove_token, "Revoke a token", 204),
+    ApiRoute("POST", "/v2/invites/bulk", invitation.invite, "Invite people", 202),
+    ApiRoute("GET", _ORG + "/invites", invitation.list_invitations, "Get open invitations"),
+    ApiRoute("DELETE", "/v2/invites/{id}", invitation.withdraw, "Withdraw an invitation", 204),
+    ApiRoute("PATCH", "/v2/invites/{id}/resend", invitation.resend, "Resend an invitation", 204),
+    ApiRoute("PUT", "/v2/users/{username}/password", invitation.set_password, "New password", 204),
+    ApiRoute("DELETE", "/v2/users/{username}/2fa", invitation.turn_codes_off, "Turn 2FA off", 204),
+    ApiRoute("PATCH", _ORG, invitation.edit_organisation, "Require two-factor codes, or don't"),
+    ApiRoute("GET", "/v2/search/packages", package.search_packages, "Images that have a package"),
+    ApiRoute("GET", _REPOSITORY + "/tags/{tag}/packages", package.list_packages, "Get packages"),
+    ApiRoute("GET", _ORG, organisation.get_organisation, "An organisation's profile"),
+    ApiRoute("GET", _ORG + "/members", organisation.list_members, "List members"),
+    ApiRoute("GET", _ORG + "/members/export", organisation.export_members, "Members as CSV"),
+    ApiRoute("PUT", _ORG + "/members/{username}", organisation.set_member, "Set a role"),
+    ApiRoute("DELETE", _ORG + "/members/{username}", organisation.remove_member, "Remove", 204),
+    ApiRoute("GET", _ORG + "/groups", organisation.list_teams, "List teams"),
+    ApiRoute("POST", _ORG + "/groups", organisation.create_team, "Create a team", 201),
+    ApiRoute("GET", _GROUP, organisation.get_team, "One team"),
+    ApiRoute("PUT", _GROUP, organisation.edit_team, "Replace a team"),
+    ApiRoute("PATCH", _GROUP, organisation.edit_team, "Change a team"),
+    ApiRoute("DELETE", _GROUP, organisation.remove_team, "Remove a team", 204),
+    ApiRoute("GET", _GROUP + "/members", organisation.list_team_members, "Team members"),
+    ApiRoute("POST", _GROUP + "/members", organisation.add_team_member, "Add to a team"),
+    ApiRoute(
         "DELETE",
         _GROUP + "/members/{username}",
         organisation.remove_team_member,
@@ -171,13 +173,13 @@ UNBUILT = (
 class HubApi:
     """Serves the HTTP API. The endpoints in `more` are matched before the general ones."""
 
-    def __init__(self, services: Services, more: tuple[Endpoint, ...] = ()) -> None:
+    def __init__(self, services: HubServices, more: tuple[ApiRoute, ...] = ()) -> None:
         self._services = services
         self.endpoints = (*more, *ENDPOINTS)
 
     def routes(self) -> list[web.RouteDef]:
         found = [
-            web.route("*", path, partial(self._run, Endpoint("*", path, unbuilt, "")))
+            web.route("*", path, partial(self._run, ApiRoute("*", path, refuse_unbuilt, "")))
             for path in UNBUILT
         ]
         for each in self.endpoints:
@@ -185,24 +187,24 @@ class HubApi:
             more = {"allow_head": False} if each.method == "GET" else {}
             found.append(web.route(each.method, each.path + "{slash:/?}", handler, **more))
         names = "|".join(sorted(RESERVED))
-        nothing = partial(self._run, Endpoint("*", "", unknown, "", open=True))
+        nothing = partial(self._run, ApiRoute("*", "", refuse_unknown, "", open=True))
         found.append(web.route("*", f"/v2/{{name:(?:{names})}}{{rest:(?:/.*)?}}", nothing))
         return found
 
-    async def _run(self, endpoint: Endpoint, request: web.Request) -> web.StreamResponse:
+    async def _run(self, endpoint: ApiRoute, request: web.Request) -> web.StreamResponse:
         services = self._services
         try:
-            caller = NOBODY if endpoint.open else await caller_of(request, services)
+            caller = NOBODY if endpoint.open else await authenticate(request, services)
             identify(caller.name, caller.token_id)
-            call = Call(request, services, caller)
-            given = [await call.body(endpoint.body)] if endpoint.body else []
+            call = ApiCall(request, services, caller)
+            given: list[object] = [await call.body(endpoint.body)] if endpoint.body else []
             return await endpoint.handler(call, *given)
         except SampanError as error:
-            return failure(error)
+            return answer_error(error)
         except web.HTTPException:
             raise
         except ConnectionError:
             return web.Response(status=400)  # the client went away: nobody reads it
         except Exception:
             log.exception("request failed what=%s %s", request.method, request.path)
-            return failure(Internal("internal error"))
+            return answer_error(Internal("internal error"))

@@ -6,9 +6,9 @@ import msgspec
 from aiohttp import web
 from sqlalchemy import Connection
 
-from sampan.hub.accounts.standing import see
-from sampan.hub.api.calls import Call, answer, nothing
-from sampan.hub.api.repository_endpoints import detail
+from sampan.hub.accounts.repository_access import require_readable
+from sampan.hub.api.calls import ApiCall, answer, answer_empty
+from sampan.hub.api.repository_endpoints import read_details
 from sampan.hub.tidying import rules, tidier
 from sampan.hub.tidying.retention import Retention, check
 
@@ -22,18 +22,20 @@ class _Pattern(msgspec.Struct, frozen=True):
     regex: str
 
 
-async def set_immutable(call: Call, given: _Immutable) -> web.Response:
+async def set_immutable(call: ApiCall, given: _Immutable) -> web.Response:
 
     def work(connection: Connection) -> dict[str, object]:
         found = call.demand(connection).repository
         patterns = given.immutable_tags_rules or [rules.EVERY]
         rules.set_immutable(connection, found.id, patterns if given.immutable_tags else [])
-        return detail(connection, call, see(connection, call.caller, found.namespace, found.name))
+        return read_details(
+            connection, call, require_readable(connection, call.caller, found.namespace, found.name)
+        )
 
     return answer(await call.write(work))
 
 
-async def verify_immutable(call: Call, given: _Pattern) -> web.Response:
+async def verify_immutable(call: ApiCall, given: _Pattern) -> web.Response:
     """List the tags that a pattern matches."""
     names = await call.read(
         lambda connection: rules.list_fitting(
@@ -43,12 +45,12 @@ async def verify_immutable(call: Call, given: _Pattern) -> web.Response:
     return answer({"tags": names})
 
 
-async def get_retention(call: Call) -> web.Response:
+async def get_retention(call: ApiCall) -> web.Response:
 
     def work(connection: Connection) -> dict[str, Any]:
         found = call.demand(connection).repository
-        own = rules.retention_of(connection, found.id)
-        inherited = rules.namespace_retention(connection, found.namespace)
+        own = rules.read_retention(connection, found.id)
+        inherited = rules.read_namespace_retention(connection, found.namespace)
         return {
             "retention": own or inherited,
             "is_inherited": own is None and inherited is not None,
@@ -57,7 +59,7 @@ async def get_retention(call: Call) -> web.Response:
     return answer(await call.read(work))
 
 
-async def set_retention(call: Call, given: Retention) -> web.Response:
+async def set_retention(call: ApiCall, given: Retention) -> web.Response:
     """Set the repository's rule; DELETE removes it, so that the namespace's applies."""
     rule = None if call.request.method == "DELETE" else given
     await call.write(
@@ -65,10 +67,10 @@ async def set_retention(call: Call, given: Retention) -> web.Response:
             connection, call.demand(connection).repository.id, rule
         )
     )
-    return answer({"retention": rule}) if rule else nothing()
+    return answer({"retention": rule}) if rule else answer_empty()
 
 
-async def preview_retention(call: Call, given: Retention) -> web.Response:
+async def preview_retention(call: ApiCall, given: Retention) -> web.Response:
     """List the tags that a rule would remove and keep now, without changing anything."""
     rule = check(given)
     found = await call.read(
@@ -78,18 +80,18 @@ async def preview_retention(call: Call, given: Retention) -> web.Response:
     return answer({"removed": [each.tag.name for each in found if not each.kept_by], "kept": kept})
 
 
-async def get_namespace_retention(call: Call) -> web.Response:
+async def get_namespace_retention(call: ApiCall) -> web.Response:
     call.account()
     name = call.text("namespace")
 
     def work(connection: Connection) -> Retention | None:
         rules.check_governs(connection, call.caller, name)
-        return rules.namespace_retention(connection, name)
+        return rules.read_namespace_retention(connection, name)
 
     return answer({"retention": await call.read(work)})
 
 
-async def set_namespace_retention(call: Call, given: Retention) -> web.Response:
+async def set_namespace_retention(call: ApiCall, given: Retention) -> web.Response:
     call.account()
     name = call.text("namespace")
     rule = None if call.request.method == "DELETE" else given
@@ -99,4 +101,4 @@ async def set_namespace_retention(call: Call, given: Retention) -> web.Response:
         rules.set_namespace_retention(connection, name, rule)
 
     await call.write(work)
-    return answer({"retention": rule}) if rule else nothing()
+    return answer({"retention": rule}) if rule else answer_empty()

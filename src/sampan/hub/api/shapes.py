@@ -10,17 +10,17 @@ from typing import Any
 
 from sampan.hub.accounts.access_tokens import AccessToken
 from sampan.hub.accounts.organisation_tokens import OrganisationToken
-from sampan.hub.accounts.organisations import Member, Organisation
-from sampan.hub.accounts.permissions import Level, Scope
-from sampan.hub.accounts.standing import Repository, Seen
+from sampan.hub.accounts.organisations import Organisation, OrganisationMember
+from sampan.hub.accounts.permissions import Level, TokenScope
+from sampan.hub.accounts.repository_access import HubRepository, Seen
 from sampan.hub.accounts.teams import Team
 from sampan.hub.accounts.users import Account
-from sampan.hub.repositories.attached import Attached
+from sampan.hub.repositories.attachments import Attached
 from sampan.hub.repositories.kinds import IMAGE
-from sampan.hub.repositories.tags import Platform, Tag
+from sampan.hub.repositories.tags import Tag, TagPlatform
 
 
-def time_text(time_ns: int | None) -> str | None:
+def format_time(time_ns: int | None) -> str | None:
     """Format a time as RFC 3339, with microseconds and Z."""
     if time_ns is None:
         return None
@@ -29,7 +29,7 @@ def time_text(time_ns: int | None) -> str | None:
     return f"{moment:%Y-%m-%dT%H:%M:%S}.{rest // 1000:06d}Z"
 
 
-def repository_row(repository: Repository, *, storage_size: int) -> dict[str, Any]:
+def describe_listed_repository(repository: HubRepository, *, storage_size: int) -> dict[str, Any]:
     """Describe a repository as an entry of a list."""
     return {
         "name": repository.name,
@@ -41,8 +41,8 @@ def repository_row(repository: Repository, *, storage_size: int) -> dict[str, An
         "is_private": repository.is_private,
         "star_count": repository.star_count,
         "pull_count": repository.pull_count,
-        "last_updated": time_text(repository.updated_ns),
-        "date_registered": time_text(repository.created_ns),
+        "last_updated": format_time(repository.updated_ns),
+        "date_registered": format_time(repository.created_ns),
         "affiliation": "",
         "media_types": [],
         "content_types": ["image"],
@@ -51,7 +51,7 @@ def repository_row(repository: Repository, *, storage_size: int) -> dict[str, An
     }
 
 
-def repository_detail(
+def describe_repository(
     seen: Seen,
     *,
     collaborators: int,
@@ -62,7 +62,7 @@ def repository_detail(
 ) -> dict[str, Any]:
     repository, level = seen.repository, seen.level
     return {
-        **repository_row(repository, storage_size=storage_size),
+        **describe_listed_repository(repository, storage_size=storage_size),
         "user": repository.namespace,
         "full_description": repository.full_description or None,
         "is_automated": automated,
@@ -80,10 +80,10 @@ def repository_detail(
     }
 
 
-def found_row(repository: Repository, *, automated: bool) -> dict[str, Any]:
+def describe_search_result(repository: HubRepository, *, automated: bool) -> dict[str, Any]:
     """Describe a repository as an entry of /v2/search/repositories."""
     return {
-        "repo_name": shown_name(repository),
+        "repo_name": format_pull_name(repository),
         "short_description": repository.description,
         "star_count": repository.star_count,
         "pull_count": repository.pull_count,
@@ -93,10 +93,10 @@ def found_row(repository: Repository, *, automated: bool) -> dict[str, Any]:
     }
 
 
-def index_row(repository: Repository, *, automated: bool) -> dict[str, Any]:
+def describe_v1_search_result(repository: HubRepository, *, automated: bool) -> dict[str, Any]:
     """Describe a repository as an entry of /v1/search."""
     return {
-        "name": shown_name(repository),
+        "name": format_pull_name(repository),
         "description": repository.description,
         "is_official": repository.namespace == "library",
         "is_automated": automated,
@@ -105,17 +105,19 @@ def index_row(repository: Repository, *, automated: bool) -> dict[str, Any]:
     }
 
 
-def shown_name(repository: Repository) -> str:
+def format_pull_name(repository: HubRepository) -> str:
     """Return the repository's name as `docker pull` takes it: without `library/`."""
     return repository.name if repository.namespace == "library" else repository.path
 
 
-def tag_detail(repository: Repository, tag: Tag, attached: Sequence[Attached]) -> dict[str, Any]:
+def describe_tag(
+    repository: HubRepository, tag: Tag, attached: Sequence[Attached]
+) -> dict[str, Any]:
     return {
         "creator": 0,
         "id": 0,
         "images": [_describe_image(platform, tag) for platform in tag.platforms],
-        "last_updated": time_text(tag.pushed_ns),
+        "last_updated": format_time(tag.pushed_ns),
         "last_updater": 0,
         "last_updater_username": tag.pusher,
         "name": tag.name,
@@ -123,8 +125,8 @@ def tag_detail(repository: Repository, tag: Tag, attached: Sequence[Attached]) -
         "full_size": tag.size,
         "v2": True,
         "tag_status": "active",
-        "tag_last_pulled": time_text(tag.pulled_ns),
-        "tag_last_pushed": time_text(tag.pushed_ns),
+        "tag_last_pulled": format_time(tag.pulled_ns),
+        "tag_last_pushed": format_time(tag.pushed_ns),
         "media_type": tag.media_type,
         "content_type": tag.kind.name,
         "digest": tag.digest,
@@ -142,11 +144,11 @@ def _describe_attached(found: Attached) -> dict[str, Any]:
         "subject": found.subject,
         "tag": found.tag or None,
         "size": found.size,
-        "last_pushed": time_text(found.pushed_ns),
+        "last_pushed": format_time(found.pushed_ns),
     }
 
 
-def _describe_image(platform: Platform, tag: Tag) -> dict[str, Any]:
+def _describe_image(platform: TagPlatform, tag: Tag) -> dict[str, Any]:
     return {
         "architecture": platform.architecture or "unknown",
         "features": "",
@@ -157,12 +159,12 @@ def _describe_image(platform: Platform, tag: Tag) -> dict[str, Any]:
         "os_version": None,
         "size": platform.size,
         "status": "active",
-        "last_pulled": time_text(tag.pulled_ns),
-        "last_pushed": time_text(platform.pushed_ns),
+        "last_pulled": format_time(tag.pulled_ns),
+        "last_pushed": format_time(platform.pushed_ns),
     }
 
 
-def profile(account: Account, *, own: bool = False) -> dict[str, Any]:
+def describe_account(account: Account, *, own: bool = False) -> dict[str, Any]:
     """Describe an account; `own` adds the fields that only it and administrators see."""
     shape: dict[str, Any] = {
         "id": str(account.id),
@@ -172,7 +174,7 @@ def profile(account: Account, *, own: bool = False) -> dict[str, Any]:
         "location": "",
         "company": "",
         "profile_url": "",
-        "date_joined": time_text(account.created_ns),
+        "date_joined": format_time(account.created_ns),
         "gravatar_url": "",
         "type": "User",
     }
@@ -181,7 +183,7 @@ def profile(account: Account, *, own: bool = False) -> dict[str, Any]:
     return shape
 
 
-def access_token(
+def describe_access_token(
     token: AccessToken, account: Account, *, value: str = "", client: str = ""
 ) -> dict[str, Any]:
     """Describe an access token; `value` is given only when it was just created."""
@@ -190,20 +192,20 @@ def access_token(
         "client_id": client,
         "creator_ip": "",
         "creator_ua": "",
-        "created_at": time_text(token.created_ns),
-        "last_used": time_text(token.used_ns),
+        "created_at": format_time(token.created_ns),
+        "last_used": format_time(token.used_ns),
         "generated_by": "manual",
         "is_active": token.is_active,
         "token": value,
         "token_label": token.label,
         "scopes": [token.scope.value],
-        "expires_at": time_text(token.expires_ns),
+        "expires_at": format_time(token.expires_ns),
         "username": account.name,
         "repositories": [each.path for each in token.limits],
     }
 
 
-def organisation_token(token: OrganisationToken, *, value: str = "") -> dict[str, Any]:
+def describe_organisation_token(token: OrganisationToken, *, value: str = "") -> dict[str, Any]:
     """Describe an organisation's token; `value` is given only when it was just created."""
     shape = {
         "id": token.id,
@@ -211,14 +213,15 @@ def organisation_token(token: OrganisationToken, *, value: str = "") -> dict[str
         "description": token.description,
         "created_by": token.creator,
         "is_active": token.is_active,
-        "created_at": time_text(token.created_ns),
-        "expires_at": time_text(token.expires_ns),
-        "last_used_at": time_text(token.used_ns),
+        "created_at": format_time(token.created_ns),
+        "expires_at": format_time(token.expires_ns),
+        "last_used_at": format_time(token.used_ns),
         "resources": [
             {
                 "type": "TYPE_REPO",
                 "path": each.path,
-                "scopes": ["scope-image-pull"] + ["scope-image-push"] * (each.scope is Scope.WRITE),
+                "scopes": ["scope-image-pull"]
+                + ["scope-image-push"] * (each.scope is TokenScope.WRITE),
             }
             for each in token.limits
         ],
@@ -226,7 +229,7 @@ def organisation_token(token: OrganisationToken, *, value: str = "") -> dict[str
     return shape | ({"token": value} if value else {})
 
 
-def organisation(found: Organisation) -> dict[str, Any]:
+def describe_organisation(found: Organisation) -> dict[str, Any]:
     return {
         "id": str(found.id),
         "uuid": str(found.id),
@@ -235,7 +238,7 @@ def organisation(found: Organisation) -> dict[str, Any]:
         "location": "",
         "company": "",
         "profile_url": "",
-        "date_joined": time_text(found.created_ns),
+        "date_joined": format_time(found.created_ns),
         "gravatar_url": "",
         "type": "Organization",
         "badge": "",
@@ -244,7 +247,7 @@ def organisation(found: Organisation) -> dict[str, Any]:
     }
 
 
-def member(found: Member) -> dict[str, Any]:
+def describe_member(found: OrganisationMember) -> dict[str, Any]:
     return {
         "id": str(found.account_id),
         "username": found.name,
@@ -257,7 +260,7 @@ def member(found: Member) -> dict[str, Any]:
     }
 
 
-def team(found: Team) -> dict[str, Any]:
+def describe_team(found: Team) -> dict[str, Any]:
     return {
         "id": found.id,
         "uuid": str(found.id),

@@ -10,13 +10,13 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
-from sampan.hub.api.calls import Call, answer, nothing
-from sampan.hub.api.routes import Endpoint
-from sampan.hub.api.shapes import time_text
+from sampan.hub.api.calls import ApiCall, answer, answer_empty
+from sampan.hub.api.routes import ApiRoute
+from sampan.hub.api.shapes import format_time
 from sampan.hub.automation.rights import name_webhook_holder
 from sampan.hub.automation.service import Automation
 from sampan.hub.automation.webhooks import deliveries, hooks
-from sampan.hub.automation.webhooks.deliveries import Attempt, Delivery
+from sampan.hub.automation.webhooks.deliveries import Delivery, DeliveryAttempt
 from sampan.hub.automation.webhooks.hooks import Webhook
 
 _REPOSITORY = "/v2/repositories/{namespace}/{repository}"
@@ -35,35 +35,37 @@ class _Pipeline(msgspec.Struct, frozen=True):
     webhooks: list[_Target] = []
 
 
-def _get_webhook(connection: Connection, call: Call) -> Webhook:
+def _get_webhook(connection: Connection, call: ApiCall) -> Webhook:
     seen = call.demand(connection)
     return hooks.get_by_name(connection, seen.repository.id, call.request.match_info["name"])
 
 
-def pipeline_shape(found: Webhook, *, secret: str = "") -> dict[str, Any]:
+def describe_pipeline(found: Webhook, *, secret: str = "") -> dict[str, Any]:
     shape = {
         "name": found.name,
         "slug": found.name,
         "expect_final_callback": False,
         "is_active": found.is_active,
         "creator": found.creator,
-        "created": time_text(found.created_ns),
-        "last_updated": time_text(found.created_ns),
+        "created": format_time(found.created_ns),
+        "last_updated": format_time(found.created_ns),
         "webhooks": [{"name": found.name, "hook_url": found.url}],
     }
     return {**shape, "secret": secret} if secret else shape
 
 
-def delivery_shape(found: Delivery, attempts: list[Attempt] | None = None) -> dict[str, Any]:
+def describe_delivery(
+    found: Delivery, attempts: list[DeliveryAttempt] | None = None
+) -> dict[str, Any]:
     shape: dict[str, Any] = {
         "id": found.id,
         "event": found.event,
         "tag": found.tag,
         "state": found.state,
         "attempts": found.attempts,
-        "created": time_text(found.created_ns),
-        "next_try": time_text(found.next_try_ns),
-        "finished": time_text(found.finished_ns),
+        "created": format_time(found.created_ns),
+        "next_try": format_time(found.next_try_ns),
+        "finished": format_time(found.finished_ns),
         "replay_of": found.replay_of,
     }
     if attempts is not None:
@@ -71,7 +73,7 @@ def delivery_shape(found: Delivery, attempts: list[Attempt] | None = None) -> di
         shape["history"] = [
             {
                 "number": each.number,
-                "started": time_text(each.started_ns),
+                "started": format_time(each.started_ns),
                 "latency_ms": None if each.latency_ns is None else each.latency_ns // 10**6,
                 "status": each.status,
                 "error": each.error,
@@ -86,20 +88,20 @@ class WebhookEndpoints:
     def __init__(self, automation: Automation) -> None:
         self._automation = automation
 
-    def endpoints(self) -> tuple[Endpoint, ...]:
+    def endpoints(self) -> tuple[ApiRoute, ...]:
         one = _DELIVERIES + "/{delivery}"
         return (
-            Endpoint("GET", _REPOSITORY + "/webhooks", self.list_all, "List webhooks"),
-            Endpoint("GET", _PIPELINE, self.list_all, "List webhooks"),
-            Endpoint("POST", _PIPELINE, self.create, "Make a webhook", 201),
-            Endpoint("DELETE", _PIPELINE + "/{name}", self.remove, "Remove a webhook", 204),
-            Endpoint("POST", _PIPELINE + "/{name}/test", self.test, "Send a test", 202),
-            Endpoint("GET", _DELIVERIES, self.list_deliveries, "List deliveries"),
-            Endpoint("GET", one, self.get_delivery, "One delivery with its attempts"),
-            Endpoint("POST", one + "/replay", self.replay, "Send the payload again", 202),
+            ApiRoute("GET", _REPOSITORY + "/webhooks", self.list_all, "List webhooks"),
+            ApiRoute("GET", _PIPELINE, self.list_all, "List webhooks"),
+            ApiRoute("POST", _PIPELINE, self.create, "Make a webhook", 201),
+            ApiRoute("DELETE", _PIPELINE + "/{name}", self.remove, "Remove a webhook", 204),
+            ApiRoute("POST", _PIPELINE + "/{name}/test", self.test, "Send a test", 202),
+            ApiRoute("GET", _DELIVERIES, self.list_deliveries, "List deliveries"),
+            ApiRoute("GET", one, self.get_delivery, "One delivery with its attempts"),
+            ApiRoute("POST", one + "/replay", self.replay, "Send the payload again", 202),
         )
 
-    async def list_all(self, call: Call) -> web.Response:
+    async def list_all(self, call: ApiCall) -> web.Response:
         part = call.part()
 
         def work(connection: Connection) -> list[Webhook]:
@@ -107,9 +109,9 @@ class WebhookEndpoints:
 
         found = await call.read(work)
         chosen = part.cut(found)
-        return call.page(part, len(found), [pipeline_shape(each) for each in chosen])
+        return call.page(part, len(found), [describe_pipeline(each) for each in chosen])
 
-    async def create(self, call: Call, given: _Pipeline) -> web.Response:
+    async def create(self, call: ApiCall, given: _Pipeline) -> web.Response:
         if len(given.webhooks) != 1:
             raise InvalidArgument("a webhook pipeline has exactly one webhook here")
         target = given.webhooks[0]
@@ -126,15 +128,15 @@ class WebhookEndpoints:
             )
 
         made, secret = await call.write(work)
-        return answer(pipeline_shape(made, secret=secret), 201)
+        return answer(describe_pipeline(made, secret=secret), 201)
 
-    async def remove(self, call: Call) -> web.Response:
+    async def remove(self, call: ApiCall) -> web.Response:
         await call.write(
             lambda connection: hooks.remove(connection, _get_webhook(connection, call))
         )
-        return nothing()
+        return answer_empty()
 
-    async def test(self, call: Call) -> web.Response:
+    async def test(self, call: ApiCall) -> web.Response:
         base = self._automation.settings.base_url
 
         def work(connection: Connection) -> str:
@@ -145,7 +147,7 @@ class WebhookEndpoints:
         self._automation.wake()
         return answer({"id": made}, 202)
 
-    async def list_deliveries(self, call: Call) -> web.Response:
+    async def list_deliveries(self, call: ApiCall) -> web.Response:
         part = call.part()
 
         def work(connection: Connection) -> tuple[list[Delivery], int]:
@@ -155,18 +157,18 @@ class WebhookEndpoints:
             )
 
         found, count = await call.read(work)
-        return call.page(part, count, [delivery_shape(each) for each in found])
+        return call.page(part, count, [describe_delivery(each) for each in found])
 
-    async def get_delivery(self, call: Call) -> web.Response:
+    async def get_delivery(self, call: ApiCall) -> web.Response:
         def work(connection: Connection) -> dict[str, Any]:
             hook = _get_webhook(connection, call)
             found = deliveries.get(connection, hook.id, call.text("delivery"))
             attempts = deliveries.list_attempts(connection, [found.id])[found.id]
-            return delivery_shape(found, attempts)
+            return describe_delivery(found, attempts)
 
         return answer(await call.read(work))
 
-    async def replay(self, call: Call) -> web.Response:
+    async def replay(self, call: ApiCall) -> web.Response:
         def work(connection: Connection) -> str:
             hook = _get_webhook(connection, call)
             found = deliveries.get(connection, hook.id, call.text("delivery"))

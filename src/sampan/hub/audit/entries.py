@@ -15,7 +15,7 @@ import msgspec
 from sqlalchemy import ColumnElement, Connection, Row, delete, func, insert, select, true, union_all
 
 from sampan.hub.accounts.schema import access_tokens, organisation_tokens
-from sampan.hub.audit.asking import Asker, current
+from sampan.hub.audit.senders import Asker, get_sender
 from sampan.hub.db.schema import audit_log, namespaces, repositories
 from sampan.lib.dataclass import dataclass
 
@@ -76,7 +76,7 @@ _BATCH = 500
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class AuditEntry:
     """One entry; `actor` is "" for a command on the server, a rule, or an anonymous caller."""
 
     id: int
@@ -110,7 +110,7 @@ class _Missing(dict[str, str]):
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class AuditFilter:
     """A filter for entries; empty fields don't filter, and `namespace` None is the whole hub."""
 
     namespace: str | None = None
@@ -140,7 +140,7 @@ def note(
     connection: Connection, action: str, name: str, *, by: Asker | None = None, **data: object
 ) -> None:
     """Add an entry about `name` to the audit log, by the present request's sender or `by`."""
-    asker = by or current()
+    asker = by or get_sender()
     token = ""
     if asker.token_id:
         labels = [
@@ -165,10 +165,10 @@ def note(
 
 def note_repository(connection: Connection, repository_id: int, action: str, **data: Any) -> None:
     """Add an entry about a repository to the audit log."""
-    note(connection, action, path_of(connection, repository_id), **data)
+    note(connection, action, get_repository_path(connection, repository_id), **data)
 
 
-def path_of(connection: Connection, repository_id: int) -> str:
+def get_repository_path(connection: Connection, repository_id: int) -> str:
     found = connection.execute(
         select(namespaces.c.name, repositories.c.name)
         .join_from(repositories, namespaces)
@@ -177,14 +177,14 @@ def path_of(connection: Connection, repository_id: int) -> str:
     return "/".join(found)
 
 
-def _make_entry(row: Row[Any]) -> Entry:
+def _make_entry(row: Row[Any]) -> AuditEntry:
     facts = row._asdict()
-    return Entry(**{**facts, "data": msgspec.json.decode(row.data, type=dict[str, str])})
+    return AuditEntry(**{**facts, "data": msgspec.json.decode(row.data, type=dict[str, str])})
 
 
 def list_entries(
-    connection: Connection, wanted: Wanted, *, limit: int = 25, offset: int = 0
-) -> tuple[list[Entry], int]:
+    connection: Connection, wanted: AuditFilter, *, limit: int = 25, offset: int = 0
+) -> tuple[list[AuditEntry], int]:
     """Return one page of entries, newest first, and the number of all.
 
     A namespace shows only entries since its creation: its name may have been somebody else's.
@@ -199,7 +199,7 @@ def list_entries(
     return [_make_entry(row) for row in rows], connection.execute(count).scalar_one()
 
 
-def list_after(connection: Connection, wanted: Wanted, after: int) -> list[Entry]:
+def list_after(connection: Connection, wanted: AuditFilter, after: int) -> list[AuditEntry]:
     """Return the next batch of entries with ids above `after`, oldest first."""
     later = wanted.condition() & (audit_log.c.id > after)
     query = select(audit_log).where(later).order_by(audit_log.c.id).limit(_BATCH)
@@ -210,7 +210,7 @@ def prune(connection: Connection, before_ns: int) -> int:
     return connection.execute(delete(audit_log).where(audit_log.c.time_ns < before_ns)).rowcount
 
 
-def grouped() -> Iterator[tuple[str, list[tuple[str, str]]]]:
+def group_actions() -> Iterator[tuple[str, list[tuple[str, str]]]]:
     """Yield each first word of the actions, with the names and labels of its actions."""
     for group in dict.fromkeys(each.partition(".")[0] for each in ACTIONS):
         yield (

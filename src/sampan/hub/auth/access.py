@@ -16,8 +16,14 @@ from sqlalchemy import Connection
 
 from sampan.errors import Unauthenticated
 from sampan.hub.accounts import users
-from sampan.hub.accounts.logins import Logins
-from sampan.hub.accounts.permissions import Right, Scope, decide
+from sampan.hub.accounts.logins import Authenticator
+from sampan.hub.accounts.permissions import Right, TokenScope, decide
+from sampan.hub.accounts.repository_access import (
+    MissingRight,
+    RepositoryNotFound,
+    filter_visible_paths,
+    read_standing,
+)
 from sampan.hub.accounts.scopes import (
     ALL,
     CATALOG,
@@ -27,24 +33,18 @@ from sampan.hub.accounts.scopes import (
     REGISTRY,
     REPOSITORY,
     Grant,
-    challenge,
+    make_challenge,
 )
-from sampan.hub.accounts.signing import BadToken, Claims, Signer
-from sampan.hub.accounts.standing import (
-    NotAllowed,
-    RepositoryNotFound,
-    standing,
-    visible_paths,
-)
+from sampan.hub.accounts.signing import BadSignedToken, Claims, Signer
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.token_callers import find_caller
-from sampan.hub.accounts.users import NOBODY, Caller
-from sampan.hub.audit.asking import identify
-from sampan.hub.auth.credentials import authorization, basic_attempt
-from sampan.hub.auth.granting import Creation, allowed_actions, ensure_repository
-from sampan.hub.db.engine import Database
-from sampan.hub.v2.access import Action, Challenged, Identity
-from sampan.hub.v2.names import canonical, split
+from sampan.hub.accounts.users import NOBODY, Principal
+from sampan.hub.audit.senders import identify
+from sampan.hub.auth.credentials import decode_basic, parse_authorization
+from sampan.hub.auth.grants import Creation, ensure_repository, list_allowed_actions
+from sampan.hub.db.engine import HubDatabase
+from sampan.hub.v2.access import Action, Challenged, RegistryCaller
+from sampan.hub.v2.names import canonicalize, split
 from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import Workers
 
@@ -66,24 +66,26 @@ class RegistryAccess:
     reach.
     """
 
-    database: Database
+    database: HubDatabase
     workers: Workers
-    logins: Logins
+    logins: Authenticator
     signer: Signer
     creation: Creation
     public_url: str = ""
     inner: str = ""
 
-    async def authenticate(self, request: web.Request) -> Identity:
+    async def authenticate(self, request: web.Request) -> RegistryCaller:
         """Accept any token of this hub, even an anonymous one, or right Basic credentials."""
         claims, caller = await self._read_credentials(request, ())
         if claims is not None:
-            return Identity(claims.subject or None)
+            return RegistryCaller(claims.subject or None)
         if caller.account is None:
             raise self._challenge(request, ())
         return _make_identity(caller)
 
-    async def require(self, request: web.Request, repository: str, action: Action) -> Identity:
+    async def require(
+        self, request: web.Request, repository: str, action: Action
+    ) -> RegistryCaller:
         """Check the caller's right; the first request of a push also creates the repository."""
         asked = Grant(REPOSITORY, _spell_as_asked(request, repository), _list_actions(action))
         claims, caller = await self._read_credentials(request, (asked,))
@@ -98,7 +100,7 @@ class RegistryAccess:
                         connection, _find_caller(connection, claims), repository, action
                     )
                 )
-            identity = Identity(claims.subject or None)
+            identity = RegistryCaller(claims.subject or None)
         elif caller.account is None:
             raise self._challenge(request, (asked,))
         else:
@@ -120,53 +122,55 @@ class RegistryAccess:
             raise self._challenge(request, (_CATALOG,))
         wanted = list(repositories)
         return await self.database.read(
-            lambda connection: visible_paths(connection, caller, wanted)
+            lambda connection: filter_visible_paths(connection, caller, wanted)
         )
 
     async def _read_credentials(
         self, request: web.Request, asked: Sequence[Grant]
-    ) -> tuple[Claims | None, Caller]:
+    ) -> tuple[Claims | None, Principal]:
         """Return a Bearer token's claims, or else the caller. Raises Challenged,
         TooManyAttempts.
         """
         try:
-            given = authorization(request)
+            given = parse_authorization(request)
             if given.scheme == "bearer":
                 claims = self.signer.check_registry(given.value, SERVICE)
                 identify(claims.subject, claims.token_id)
                 return claims, NOBODY
             if given.scheme == "basic":
-                attempt = basic_attempt(request, given.value)
+                attempt = decode_basic(request, given.value)
                 caller = await self.workers.run(self.logins.check, attempt)
                 identify(caller.name, caller.token_id)
                 return None, caller
         except TooManyAttempts:
             raise
-        except BadToken as error:
+        except BadSignedToken as error:
             raise self._challenge(request, asked, error=_INVALID) from error
         except Unauthenticated as error:
             raise self._challenge(request, asked) from error
         return None, NOBODY
 
     def _decide(
-        self, connection: Connection, caller: Caller, repository: str, action: Action
+        self, connection: Connection, caller: Principal, repository: str, action: Action
     ) -> None:
-        found, facts = standing(connection, caller, *split(repository))
-        if found is None and allowed_actions(facts, (action,)):
+        found, facts = read_standing(connection, caller, *split(repository))
+        if found is None and list_allowed_actions(facts, (action,)):
             return
         decision = decide(facts, RIGHT[action])
         if decision.allowed:
             return
         if decision.hidden or found is None:
             raise RepositoryNotFound(repository)
-        raise NotAllowed(repository, RIGHT[action])
+        raise MissingRight(repository, RIGHT[action])
 
     def _challenge(
         self, request: web.Request, asked: Sequence[Grant], *, error: str = "", reason: str = ""
     ) -> Challenged:
         fixed = "" if request.host == self.inner else self.public_url
         base = fixed or f"{request.scheme}://{request.host}"
-        return Challenged(challenge(f"{base}/token", SERVICE, asked, error=error, reason=reason))
+        return Challenged(
+            make_challenge(f"{base}/token", SERVICE, asked, error=error, reason=reason)
+        )
 
 
 def _advise(request: web.Request, name: str, subject: str) -> str:
@@ -195,17 +199,19 @@ def _can_create(request: web.Request) -> bool:
 
 def _is_granted(claims: Claims, repository: str, action: Action) -> bool:
     return any(
-        grant.type == REPOSITORY and canonical(grant.name) == repository and action in grant.actions
+        grant.type == REPOSITORY
+        and canonicalize(grant.name) == repository
+        and action in grant.actions
         for grant in claims.grants
     )
 
 
-def _find_caller(connection: Connection, claims: Claims) -> Caller:
+def _find_caller(connection: Connection, claims: Claims) -> Principal:
     if claims.token_id:
         return find_caller(connection, claims.subject, token_id=claims.token_id) or NOBODY
     account = users.find(connection, claims.subject) if claims.subject else None
-    return Caller(account, Scope(claims.scope) if claims.scope else None)
+    return Principal(account, TokenScope(claims.scope) if claims.scope else None)
 
 
-def _make_identity(caller: Caller) -> Identity:
-    return Identity(caller.name or None, is_admin=caller.is_admin)
+def _make_identity(caller: Principal) -> RegistryCaller:
+    return RegistryCaller(caller.name or None, is_admin=caller.is_admin)

@@ -6,7 +6,7 @@ import binascii
 from aiohttp import web
 
 from sampan.errors import Unauthenticated
-from sampan.hub.accounts.logins import Attempt
+from sampan.hub.accounts.logins import LoginAttempt
 from sampan.lib.dataclass import dataclass
 
 
@@ -23,7 +23,7 @@ class Authorization:
     value: str = ""
 
 
-def authorization(request: web.BaseRequest) -> Authorization:
+def parse_authorization(request: web.BaseRequest) -> Authorization:
     """Parse the Authorization header. Raises BadHeader for an unknown scheme."""
     header = request.headers.get("Authorization", "").strip()
     if not header:
@@ -34,7 +34,7 @@ def authorization(request: web.BaseRequest) -> Authorization:
     return Authorization(scheme.lower(), value.strip())
 
 
-def basic_attempt(request: web.BaseRequest, value: str) -> Attempt:
+def decode_basic(request: web.BaseRequest, value: str) -> LoginAttempt:
     """Decode the value of Basic credentials. Raises BadHeader."""
     try:
         name, colon, secret = base64.b64decode(value, validate=True).decode().partition(":")
@@ -42,4 +42,4 @@ def basic_attempt(request: web.BaseRequest, value: str) -> Attempt:
         raise BadHeader from error
     if not colon or "\0" in name:  # no database could be asked for that
         raise BadHeader
-    return Attempt(name, secret, request.remote or "", f"{request.scheme}://{request.host}")
+    return LoginAttempt(name, secret, request.remote or "", f"{request.scheme}://{request.host}")

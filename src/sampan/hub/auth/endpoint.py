@@ -17,24 +17,24 @@ import msgspec
 from aiohttp import web
 
 from sampan.errors import SampanError, Unauthenticated, Unavailable
-from sampan.hub.accounts.logins import Attempt, Logins
+from sampan.hub.accounts.logins import Authenticator, LoginAttempt
 from sampan.hub.accounts.scopes import parse_scopes
 from sampan.hub.accounts.signing import REGISTRY_LIFE_S, Signer
 from sampan.hub.accounts.throttle import TooManyAttempts
-from sampan.hub.accounts.users import NOBODY, Caller
+from sampan.hub.accounts.users import NOBODY, Principal
 from sampan.hub.auth.access import SERVICE
-from sampan.hub.auth.credentials import authorization, basic_attempt
-from sampan.hub.auth.granting import allowed_grants
-from sampan.hub.db.engine import Database
+from sampan.hub.auth.credentials import decode_basic, parse_authorization
+from sampan.hub.auth.grants import limit_grants
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import Workers
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class TokenEndpoint:
-    database: Database
+    database: HubDatabase
     workers: Workers
-    logins: Logins
+    logins: Authenticator
     signer: Signer
 
     def routes(self) -> list[web.RouteDef]:
@@ -70,19 +70,19 @@ class TokenEndpoint:
             answer["refresh_token"] = self.logins.refresh_token(caller)
         return _answer({**answer, **_describe_times()})
 
-    async def _check_basic(self, request: web.Request) -> Caller:
-        given = authorization(request)
+    async def _check_basic(self, request: web.Request) -> Principal:
+        given = parse_authorization(request)
         if not given.scheme:
             return NOBODY
         if given.scheme != "basic":
             raise Unauthenticated("the token endpoint takes Basic credentials")
-        attempt = basic_attempt(request, given.value)
+        attempt = decode_basic(request, given.value)
         return await self.workers.run(self.logins.check, attempt)
 
-    async def _check_grant(self, request: web.Request, fields: dict[str, str]) -> Caller:
+    async def _check_grant(self, request: web.Request, fields: dict[str, str]) -> Principal:
         match fields.get("grant_type"):
             case "password":
-                attempt = Attempt(
+                attempt = LoginAttempt(
                     fields.get("username", ""), fields.get("password", ""), request.remote or ""
                 )
                 return await self.workers.run(self.logins.check, attempt)
@@ -91,10 +91,10 @@ class TokenEndpoint:
                 return await self.workers.run(self.logins.by_refresh_token, token)
         raise Unauthenticated("unsupported grant_type")
 
-    async def _issue_token(self, caller: Caller, scopes: list[str]) -> str:
+    async def _issue_token(self, caller: Principal, scopes: list[str]) -> str:
         wanted = parse_scopes(scopes)
         grants = await self.database.read(
-            lambda connection: allowed_grants(connection, caller, wanted)
+            lambda connection: limit_grants(connection, caller, wanted)
         )
         scope = caller.scope.value if caller.scope else None
         return self.signer.registry_token(

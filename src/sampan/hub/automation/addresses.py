@@ -52,7 +52,7 @@ class HostUnknown(Unavailable):
         super().__init__(f"can't resolve {host}: {reason}")
 
 
-async def system_resolve(host: str, port: int) -> Sequence[str]:
+async def resolve_with_system(host: str, port: int) -> Sequence[str]:
     """Resolve a host with the machine's resolver, which also takes 127.1 and 0x7f1."""
     loop = asyncio.get_running_loop()
     found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
@@ -63,7 +63,7 @@ class AddressGuard:
     """Checks hosts that users typed. `allowed` are networks that an administrator opened."""
 
     def __init__(
-        self, allowed: Sequence[Network] = (), *, resolve: Resolve = system_resolve
+        self, allowed: Sequence[Network] = (), *, resolve: Resolve = resolve_with_system
     ) -> None:
         self._allowed = tuple(allowed)
         self._resolve = resolve
@@ -71,7 +71,7 @@ class AddressGuard:
     def permits(self, address: Address) -> bool:
         if any(address in network for network in self._allowed):
             return True
-        inner = embedded(address)
+        inner = list_embedded_ipv4(address)
         if inner:
             told = [each for each in inner if each not in _NOWHERE]
             return bool(told) and all(map(self.permits, told))
@@ -106,7 +106,7 @@ def is_public(address: Address) -> bool:
     )
 
 
-def embedded(address: Address) -> tuple[Address, ...]:
+def list_embedded_ipv4(address: Address) -> tuple[Address, ...]:
     """Return the IPv4 addresses at which packets to this IPv6 address may end up."""
     if isinstance(address, IPv4Address):
         return ()

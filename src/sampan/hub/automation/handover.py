@@ -21,7 +21,7 @@ from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.schema import accounts, organisation_members, organisation_tokens
 from sampan.hub.audit.entries import note_repository
-from sampan.hub.automation.rights import may_act
+from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import build_sources, webhooks
 from sampan.hub.db.schema import ORGANISATION, namespaces, repositories
 from sampan.lib.dataclass import dataclass
@@ -123,7 +123,7 @@ def list_acting(
     if holder:
         query = query.where(found.c.holder == holder)
     listed = [Automated(*row) for row in connection.execute(query)]
-    return [each for each in listed if may_act(connection, each.holder, each.repository_id)]
+    return [each for each in listed if can_act(connection, each.holder, each.repository_id)]
 
 
 def list_tokens(connection: Connection, maker: str, namespace_id: int | None) -> list[str]:
@@ -160,7 +160,7 @@ def change_rights(
     tokens = list_tokens(connection, holder, namespace_id) if answer is Answer.ASK else []
     change()
     tokens = tokens if tokens and not list_tokens(connection, holder, namespace_id) else []
-    stopping = [each for each in acting if not may_act(connection, each.holder, each.repository_id)]
+    stopping = [each for each in acting if not can_act(connection, each.holder, each.repository_id)]
     if (stopping or tokens) and answer is Answer.ASK:
         raise WouldStop(stopping, tokens)
     if answer is Answer.TAKE:

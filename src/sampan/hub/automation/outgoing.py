@@ -34,7 +34,7 @@ class BadTarget(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class PostOutcome:
     """The result of a POST; `status` 0 means no answer, and `error` says why."""
 
     status: int = 0
@@ -80,7 +80,7 @@ class Poster:
         self._limit_s = limit_s
         self._trust = trust or client_context()
 
-    async def post(self, url: str, body: bytes, headers: Mapping[str, str]) -> Outcome:
+    async def post(self, url: str, body: bytes, headers: Mapping[str, str]) -> PostOutcome:
         started = time.perf_counter_ns()
         try:
             async with asyncio.timeout(self._limit_s):
@@ -92,11 +92,11 @@ class Poster:
         except (aiohttp.ClientError, OSError, ValueError) as error:
             return self._make_failure(started, _describe_error(error))
         text = head.decode("utf-8", "replace").replace("\0", "\ufffd")
-        return Outcome(status, "", text, time.perf_counter_ns() - started)
+        return PostOutcome(status, "", text, time.perf_counter_ns() - started)
 
     @staticmethod
-    def _make_failure(started: int, reason: str) -> Outcome:
-        return Outcome(0, reason[:255], "", time.perf_counter_ns() - started)
+    def _make_failure(started: int, reason: str) -> PostOutcome:
+        return PostOutcome(0, reason[:255], "", time.perf_counter_ns() - started)
 
     async def _follow(self, url: str, body: bytes, headers: Mapping[str, str]) -> tuple[int, bytes]:
         for _ in range(REDIRECTS + 1):

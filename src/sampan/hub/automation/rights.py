@@ -16,14 +16,14 @@ from sampan.errors import InvalidArgument
 from sampan.hub.accounts import users
 from sampan.hub.accounts.organisation_tokens import find_itself
 from sampan.hub.accounts.permissions import Level, OrgRole, Right, decide
-from sampan.hub.accounts.standing import (
-    Repository,
+from sampan.hub.accounts.repository_access import (
+    HubRepository,
     RepositoryNotFound,
     Seen,
-    repository_query,
-    standing,
+    read_standing,
+    select_repositories,
 )
-from sampan.hub.accounts.users import Caller
+from sampan.hub.accounts.users import Principal
 from sampan.hub.db.rows import make_record
 from sampan.hub.db.schema import ORGANISATION, repositories
 
@@ -38,32 +38,36 @@ class LostRight(InvalidArgument):
         )
 
 
-def name_source_holder(seen: Seen, caller: Caller) -> str:
+def name_source_holder(seen: Seen, caller: Principal) -> str:
     """Return in whose name the caller links a source of builds."""
     is_owner = seen.level is Level.OWNER and seen.repository.kind == ORGANISATION
     return seen.repository.namespace if is_owner else caller.name
 
 
-def name_webhook_holder(seen: Seen, caller: Caller) -> str:
+def name_webhook_holder(seen: Seen, caller: Principal) -> str:
     """Return in whose name the caller makes a webhook."""
     if seen.standing.org_role is OrgRole.EDITOR:
         return seen.repository.namespace
     return name_source_holder(seen, caller)
 
 
-def get_actor(connection: Connection, who: str, repository_id: int) -> tuple[Caller, Repository]:
+def get_actor(
+    connection: Connection, who: str, repository_id: int
+) -> tuple[Principal, HubRepository]:
     """Return the holder `who` as a caller, with the repository, if they may still change it.
 
     Raises LostRight; RepositoryNotFound for a repository that has just been removed.
     """
-    row = connection.execute(repository_query().where(repositories.c.id == repository_id)).first()
+    row = connection.execute(
+        select_repositories().where(repositories.c.id == repository_id)
+    ).first()
     if row is None:
         raise RepositoryNotFound(str(repository_id))
-    repository = make_record(Repository, row)
+    repository = make_record(HubRepository, row)
     if who == repository.namespace and (owner := find_itself(connection, who)):
         return owner, repository
-    caller = Caller(users.find(connection, who))
-    _, facts = standing(connection, caller, repository.namespace, repository.name)
+    caller = Principal(users.find(connection, who))
+    _, facts = read_standing(connection, caller, repository.namespace, repository.name)
     if not decide(facts, Right.EDIT).allowed:
         raise LostRight(who, repository.path)
     return caller, repository
@@ -78,5 +82,5 @@ def find_lost_right(connection: Connection, who: str, repository_id: int) -> str
     return ""
 
 
-def may_act(connection: Connection, who: str, repository_id: int) -> bool:
+def can_act(connection: Connection, who: str, repository_id: int) -> bool:
     return not find_lost_right(connection, who, repository_id)

@@ -26,7 +26,7 @@ from sqlalchemy import (
     true,
 )
 
-from sampan.hub.db.migrations import Part
+from sampan.hub.db.migrations import SchemaPart
 from sampan.hub.db.schema import DIGEST_LENGTH, Identifier, make_reference, metadata
 
 webhooks = Table(
@@ -162,7 +162,7 @@ def _give_to_organisations(connection: Connection) -> None:
     )
 
 
-PART = Part(
+PART = SchemaPart(
     "automation",
     (
         webhooks,

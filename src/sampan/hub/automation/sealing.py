@@ -20,7 +20,7 @@ class SealBroken(DataLoss):
         super().__init__("a stored secret can't be opened: was sealing.key replaced?")
 
 
-class Sealer:
+class SecretSealer:
     """Encrypts and decrypts secrets for the database. Thread-safe."""
 
     def __init__(self, key: bytes) -> None:
@@ -37,7 +37,7 @@ class Sealer:
             raise SealBroken from error
 
 
-def load_sealer(root: Path) -> Sealer:
+def load_sealer(root: Path) -> SecretSealer:
     """Read sealing.key, creating it if it is missing. Blocks. Raises DataLoss."""
     path = root / KEY_FILE
     try:
@@ -46,6 +46,6 @@ def load_sealer(root: Path) -> Sealer:
         key = Fernet.generate_key()
         write_atomic(path, key, mode=0o600)
     try:
-        return Sealer(key)
+        return SecretSealer(key)
     except ValueError as error:
         raise DataLoss(f"{path} isn't a key: {error}") from error

@@ -23,14 +23,14 @@ from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.polling import Poller, enqueue_matching
 from sampan.hub.automation.builds.queue import Trigger
 from sampan.hub.automation.builds.runner import BuildRunner
-from sampan.hub.automation.builds.sources import Source
-from sampan.hub.automation.builds.triggers import NotProven, Pushed, read_trigger
-from sampan.hub.automation.builds.work import BuildSettings, BuildWork, Tokens
+from sampan.hub.automation.builds.sources import GitBuildSource
+from sampan.hub.automation.builds.triggers import NotProven, PushedRef, read_trigger
+from sampan.hub.automation.builds.work import BuildSettings, BuildTokenIssuer, BuildWork
 from sampan.hub.automation.outgoing import Poster
 from sampan.hub.automation.rights import LostRight, get_actor
-from sampan.hub.automation.sealing import Sealer, load_sealer
-from sampan.hub.automation.webhooks.dispatch import Dispatcher
-from sampan.hub.db.engine import Database
+from sampan.hub.automation.sealing import SecretSealer, load_sealer
+from sampan.hub.automation.webhooks.dispatch import WebhookDispatcher
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.tasks import TaskGroup
@@ -66,18 +66,18 @@ class Automation:
         self,
         settings: AutomationSettings,
         *,
-        database: Database,
+        database: HubDatabase,
         workers: Workers,
-        tokens: Tokens,
+        tokens: BuildTokenIssuer,
     ) -> None:
         self.settings = settings
-        self.sealer: Sealer = load_sealer(settings.root)
+        self.sealer: SecretSealer = load_sealer(settings.root)
         self.database = database
         self.workers = workers
         folder = settings.root / "builds"
         folder.mkdir(exist_ok=True, mode=0o700)
         self.logs = BuildLogs(folder, workers)
-        self.dispatcher: Dispatcher | None = None
+        self.dispatcher: WebhookDispatcher | None = None
         self.runner: BuildRunner | None = None
         self._checkout = Checkout(
             guard=AddressGuard(settings.git_networks),
@@ -98,7 +98,7 @@ class Automation:
     def start(self, tasks: TaskGroup) -> None:
         """Start sending webhooks and running builds, until the task group is cancelled."""
         settings = self.settings
-        self.dispatcher = Dispatcher(
+        self.dispatcher = WebhookDispatcher(
             database=self.database,
             sealer=self.sealer,
             sender=Poster(AddressGuard(settings.webhook_networks)),
@@ -194,7 +194,9 @@ class Automation:
         return made
 
 
-def _enqueue_pushed(connection: Connection, source: Source, pushed: list[Pushed]) -> list[int]:
+def _enqueue_pushed(
+    connection: Connection, source: GitBuildSource, pushed: list[PushedRef]
+) -> list[int]:
     """Raises LostRight."""
     get_actor(connection, source.linked_by, source.repository_id)
     made: list[int] = []

@@ -8,9 +8,9 @@ from typing import TypeAlias
 from sqlalchemy import Connection
 
 from sampan.hub.config import HelpText, add_storage_flags
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 
-Action = Callable[[argparse.Namespace, Database], None]
+Action = Callable[[argparse.Namespace, HubDatabase], None]
 Verbs: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"  # noqa: SLF001 - it has no other name
 Columns = dict[str, tuple[str, Callable[..., object]]]  # field of templates -> heading, value
 
@@ -65,7 +65,7 @@ def add_verb(
 def make_action(change: Callable[[Connection, argparse.Namespace], object]) -> Action:
     """Return an action that runs `change` in a transaction, then prints the argument NAME."""
 
-    def act(given: argparse.Namespace, database: Database) -> None:
+    def act(given: argparse.Namespace, database: HubDatabase) -> None:
         database.write_now(lambda connection: change(connection, given))
         sys.stdout.write(f"{given.name}\n")
 

@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 
 from sampan.errors import InvalidArgument, Unavailable, Unsupported
 from sampan.hub.company.people import SUBJECT_MOST, Person
-from sampan.hub.company.settings import Ldap, host_and_port
+from sampan.hub.company.settings import Ldap, split_server_url
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tls import client_context
 
@@ -104,7 +104,7 @@ class LdapDirectory:
             context = client_context(settings.ca)
         except OSError as error:
             raise InvalidArgument(f"[ldap] ca: {error}") from error
-        self._scheme, host, port = host_and_port(settings.server)
+        self._scheme, host, port = split_server_url(settings.server)
         self._server = ldap3.Server(
             host,
             port,

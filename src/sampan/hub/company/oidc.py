@@ -3,7 +3,7 @@
     begin   -> the provider's page, and what this browser has to bring back (Journey)
     finish  code and Journey -> ID token, checked -> Person
     leave   -> the provider's page for signing out
-    renew   refresh token -> a new one, and who it is (renewing.py)
+    renew   refresh token -> a new one, and who it is (oidc_refresh.py)
     read_farewell  a token by which the provider tells that somebody signed out there -> Farewell
 
 What the provider publishes about itself is kept for an hour. Its keys are fetched again when a
@@ -150,7 +150,7 @@ class _Kept:
     keys_s: float = -KEEP_S
 
 
-class Provider:
+class OidcProvider:
     """A client of the OpenID provider. Belongs to the event loop."""
 
     def __init__(self, settings: Oidc) -> None:

@@ -18,10 +18,10 @@ from sampan.errors import Conflict, Unauthenticated
 from sampan.hub.accounts import links, organisations, teams, users
 from sampan.hub.accounts.login_tables import LDAP, outside_logins
 from sampan.hub.accounts.names import BadName, is_email
-from sampan.hub.accounts.ownership import NameTaken
+from sampan.hub.accounts.ownership import NamespaceTaken
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.schema import access_tokens
-from sampan.hub.accounts.users import Account, now_ns
+from sampan.hub.accounts.users import Account, get_now_ns
 from sampan.hub.audit.entries import note
 from sampan.hub.company.settings import Link, TeamRule
 from sampan.lib.dataclass import dataclass
@@ -55,7 +55,7 @@ class Person:
 
 
 @dataclass(frozen=True, slots=True)
-class Rules:
+class AdmissionRules:
     """The settings that decide which account and teams a provider's person gets."""
 
     provider: str
@@ -99,7 +99,7 @@ class SwitchedOff(Unauthenticated):
 
 
 def admit(
-    connection: Connection, rules: Rules, person: Person, *, chosen_name: str = ""
+    connection: Connection, rules: AdmissionRules, person: Person, *, chosen_name: str = ""
 ) -> Account:
     """Return the person's account, which is made if need be, as `chosen_name` if that is given.
 
@@ -121,7 +121,7 @@ def admit(
     return account
 
 
-def adopt_links(connection: Connection, rules: Rules, former_issuer: str) -> None:
+def adopt_links(connection: Connection, rules: AdmissionRules, former_issuer: str) -> None:
     """Hand links to the present issuer: those of its former address, and those from before issuers
     were kept. Whoever is linked with the new address already stays so. Refresh tokens of other
     issuers are forgotten: nobody asks there any more."""
@@ -137,7 +137,7 @@ def adopt_links(connection: Connection, rules: Rules, former_issuer: str) -> Non
     connection.execute(update(outside_logins).where(others).values(refresh_token=None))
 
 
-def find_linked(connection: Connection, rules: Rules, subject: str) -> Account | None:
+def find_linked(connection: Connection, rules: AdmissionRules, subject: str) -> Account | None:
     mine = (
         (outside_logins.c.provider == rules.provider)
         & (outside_logins.c.issuer == rules.issuer)
@@ -147,7 +147,9 @@ def find_linked(connection: Connection, rules: Rules, subject: str) -> Account |
     return users.find_by_id(connection, found) if found else None
 
 
-def link_account(connection: Connection, rules: Rules, subject: str, account: Account) -> None:
+def link_account(
+    connection: Connection, rules: AdmissionRules, subject: str, account: Account
+) -> None:
     """Link the account with a subject, replacing its older link. Raises LinkedToAnother."""
     holder = find_linked(connection, rules, subject)
     if holder is not None and holder.id != account.id:
@@ -160,7 +162,7 @@ def link_account(connection: Connection, rules: Rules, subject: str, account: Ac
             issuer=rules.issuer,
             subject=subject[:SUBJECT_MOST],
             account_id=account.id,
-            seen_ns=now_ns(),
+            seen_ns=get_now_ns(),
         )
     )
     note(connection, "user.linked", account.name, provider=provider)
@@ -192,13 +194,13 @@ def note_seen(connection: Connection, provider: str, account: Account) -> None:
     """Record that the provider knows the account's owner now, and end its suspension."""
     mine = (outside_logins.c.provider == provider) & (outside_logins.c.account_id == account.id)
     rested = connection.execute(select(outside_logins.c.is_gone).where(mine)).scalar()
-    seen = {"seen_ns": now_ns(), "is_gone": False, "is_warned": False}
+    seen = {"seen_ns": get_now_ns(), "is_gone": False, "is_warned": False}
     connection.execute(update(outside_logins).where(mine).values(seen))
     if rested:
         users.set_flags(connection, account.id, is_active=True)
 
 
-def _find_own(connection: Connection, rules: Rules, person: Person) -> Account | None:
+def _find_own(connection: Connection, rules: AdmissionRules, person: Person) -> Account | None:
     """Find an existing account for the person: an ownerless one, or one that `link` allows."""
     found = users.find(connection, make_name(person.name))
     if found is not None and found.is_ownerless:
@@ -213,7 +215,9 @@ def _find_own(connection: Connection, rules: Rules, person: Person) -> Account |
     return None if found is None or found.is_admin else found
 
 
-def _make(connection: Connection, rules: Rules, person: Person, chosen_name: str) -> Account:
+def _make(
+    connection: Connection, rules: AdmissionRules, person: Person, chosen_name: str
+) -> Account:
     if not rules.make_accounts:
         raise NotKnownHere(person.name)
     name = chosen_name or make_name(person.name) or make_name(person.other_name)
@@ -222,7 +226,7 @@ def _make(connection: Connection, rules: Rules, person: Person, chosen_name: str
         made = users.create(
             connection, name, password_hash=None, email=email, full_name=person.full_name
         )
-    except NameTaken as error:
+    except NamespaceTaken as error:
         raise TakenByAnother(name) from error
     except BadName as error:
         raise NoNameHere(chosen_name or person.name, error) from error
@@ -270,7 +274,7 @@ def join_teams(
             log.warning(fields("no such organisation", setting="[[teams]]", name=owner))
             continue
         team = teams.find(connection, organisation, name)
-        role = organisations.role_of(connection, organisation.id, account.id)
+        role = organisations.find_role(connection, organisation.id, account.id)
         if path in wanted:
             if role is None:
                 organisations.set_member(connection, organisation, account, OrgRole.MEMBER)
@@ -278,5 +282,7 @@ def join_teams(
             teams.add_member(connection, organisation, found, account)
         elif team is not None and teams.has_member(connection, team, account):
             teams.remove_member(connection, team, account)
-            if role is OrgRole.MEMBER and not teams.teams_of(connection, organisation, account):
+            if role is OrgRole.MEMBER and not teams.list_member_teams(
+                connection, organisation, account
+            ):
                 organisations.remove_member(connection, organisation, account)

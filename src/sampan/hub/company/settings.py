@@ -89,32 +89,32 @@ class TeamRule(_Table, frozen=True, kw_only=True):
     team: str
 
 
-class Logins(_Table, frozen=True, kw_only=True):
+class LoginSettings(_Table, frozen=True, kw_only=True):
     mail: Mail | None = None
     oidc: Oidc | None = None
     ldap: Ldap | None = None
     teams: tuple[TeamRule, ...] = ()
 
 
-def load_logins(path: Path, *, must_exist: bool = True) -> Logins:
+def load_logins(path: Path, *, must_exist: bool = True) -> LoginSettings:
     """Read and check the file. Raises BadLogins, which names it and the mistake."""
     try:
         text = path.read_bytes().decode("utf-8-sig")
     except FileNotFoundError:
         if must_exist:
             raise BadLogins(path, "there is no such file") from None
-        return Logins()
+        return LoginSettings()
     except (OSError, UnicodeDecodeError) as error:
         raise BadLogins(path, error) from error
     try:
-        found = msgspec.convert(tomllib.loads(text), Logins)
+        found = msgspec.convert(tomllib.loads(text), LoginSettings)
         _check(found)
         return _read_secrets(found, path)
     except (tomllib.TOMLDecodeError, msgspec.ValidationError, InvalidArgument) as error:
         raise BadLogins(path, error) from error
 
 
-def _check(found: Logins) -> None:
+def _check(found: LoginSettings) -> None:
     if found.mail:
         _check_server(found.mail.server, "mail", ("smtp", "smtps", "smtp-plain"))
         if "@" not in found.mail.sender:
@@ -150,13 +150,13 @@ def _check_ldap(ldap: Ldap) -> None:
         raise InvalidArgument(f"[ldap] {where}: {{name}} is missing, where the person's name goes")
 
 
-def host_and_port(url: str) -> tuple[str, str, int]:
+def split_server_url(url: str) -> tuple[str, str, int]:
     """Return scheme, host and port of a server's checked URL."""
     parts = urlsplit(url)
     return parts.scheme, parts.hostname or "", parts.port or PORTS[parts.scheme]
 
 
-def _read_secrets(found: Logins, path: Path) -> Logins:
+def _read_secrets(found: LoginSettings, path: Path) -> LoginSettings:
     """Fill in the secrets that are in files; relative paths begin beside `path`."""
     changes = {}
     for table, name in (("mail", "password"), ("oidc", "client_secret"), ("ldap", "bind_password")):

@@ -31,7 +31,7 @@ _WHITEOUT, _OPAQUE = ".wh.", ".wh..wh..opq"
 _EXECUTABLE = 0o111
 
 
-class TooMuch(DataLoss):
+class ScanLimitExceeded(DataLoss):
     """An image exceeds a limit of the scan."""
 
 
@@ -45,7 +45,7 @@ class Contents:
         for package in packages:
             self.packages.add(package)
             if len(self.packages) > MOST_PACKAGES:
-                raise TooMuch(f"it has more than {MOST_PACKAGES} packages")
+                raise ScanLimitExceeded(f"it has more than {MOST_PACKAGES} packages")
 
 
 @dataclass(slots=True)
@@ -84,7 +84,7 @@ class _Unpacked:
         piece = self.source.read(size)
         self._left -= len(piece)
         if self._left < 0:
-            raise TooMuch(f"it has more than {MOST_BYTES >> 30} GB")
+            raise ScanLimitExceeded(f"it has more than {MOST_BYTES >> 30} GB")
         return piece
 
 

@@ -7,7 +7,7 @@ A scan's row is there once the image was read; `problem` says why nothing was fo
 
 from sqlalchemy import BigInteger, Column, ForeignKey, Index, Integer, String, Table, Text
 
-from sampan.hub.db.migrations import Part
+from sampan.hub.db.migrations import SchemaPart
 from sampan.hub.db.schema import DIGEST_LENGTH, metadata
 
 NAME_MOST = 255  # characters of a name or version; longer ones are no packages of anybody
@@ -42,4 +42,4 @@ packages = Table(
     Index("packages_by_origin", "origin", "version"),
 )
 
-PART = Part("contents", (scans, packages))
+PART = SchemaPart("contents", (scans, packages))

@@ -40,21 +40,21 @@ _DISTRIBUTIONS: dict[str, Callable[[str], str]] = {
 _LANGUAGES = {"pypi": "PyPI", "npm": "npm", "golang": "Go", "maven": "Maven", "gem": "RubyGems"}
 
 
-class Event(msgspec.Struct, frozen=True):
+class OsvEvent(msgspec.Struct, frozen=True):
     introduced: str = ""
     fixed: str = ""
     last_affected: str = ""
 
 
-class Range(msgspec.Struct, frozen=True):
+class OsvRange(msgspec.Struct, frozen=True):
     type: str = ""
-    events: list[Event] = []
+    events: list[OsvEvent] = []
 
 
 class Affected(msgspec.Struct, frozen=True):
     """The versions of one package that a report affects."""
 
-    ranges: list[Range] = []
+    ranges: list[OsvRange] = []
     versions: list[str] = []
 
 
@@ -71,7 +71,7 @@ def simplify(ecosystem: str) -> str:
     return ecosystem.removesuffix(":LTS")
 
 
-def affects(report: Affected, ecosystem: str, version: str) -> bool:
+def is_version_affected(report: Affected, ecosystem: str, version: str) -> bool:
     if version in report.versions:
         return True
     order = ecosystem.partition(":")[0]
@@ -92,7 +92,7 @@ def find_fix(report: Affected, ecosystem: str, version: str) -> str:
     return min(later)[1] if later else ""
 
 
-def _is_within(events: Sequence[Event], order: str, mine: Any) -> bool:
+def _is_within(events: Sequence[OsvEvent], order: str, mine: Any) -> bool:
     """Return whether the version is affected: the last event at or before it decides."""
     is_affected = False
     for event in sorted(events, key=lambda each: _rank(order, each)):
@@ -108,7 +108,7 @@ def _is_within(events: Sequence[Event], order: str, mine: Any) -> bool:
     return is_affected
 
 
-def _rank(order: str, event: Event) -> Any:
+def _rank(order: str, event: OsvEvent) -> Any:
     """Return the key that sorts events by version; reports may list them in any order."""
     text = event.introduced or event.fixed or event.last_affected
     parsed = None if text == "0" else _parse(order, text)

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator
 
 import msgspec
 
-from sampan.hub.tidying.retention import belongs_to
+from sampan.hub.tidying.retention import find_subject_digest
 from sampan.lib.workers import Workers
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
@@ -41,7 +41,7 @@ class Copier:
         """Copy a tag with its signatures; return False if the target had it already. Raises
         ErrorAnswer, Unreachable, DataLoss.
         """
-        subject = belongs_to(tag)
+        subject = find_subject_digest(tag)
         if subject and name_listing(subject) == tag:  # the target may have a list of its own
             referrers = await list_referrers(self._source, subject)
             if referrers.by_tag and referrers.entries:
@@ -54,7 +54,7 @@ class Copier:
             await self._copy_content(found, _MOST_DEPTH)
             await self._pusher.put_manifest(tag, found.data, found.descriptor.mediaType)
         await self._copy_referrers(digest, await list_referrers(self._source, digest), _MOST_DEPTH)
-        if not belongs_to(tag):
+        if not find_subject_digest(tag):
             await self._copy_tagged(digest)
         return is_new
 

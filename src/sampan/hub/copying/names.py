@@ -17,7 +17,7 @@ _HTTP = ("http://", "https://")
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class CopySide:
     """One side of a copy; `host` is "" for this hub, and `name` may have one `*`."""
 
     host: str
@@ -46,7 +46,7 @@ class Place:
         return self.name.replace("*", rest)
 
 
-def parse_place(text: str) -> Place:
+def parse_place(text: str) -> CopySide:
     """Raises InvalidArgument."""
     scheme = next((each for each in _HTTP if text.startswith(each)), "")
     rest = text.removeprefix(scheme).strip("/")
@@ -60,10 +60,10 @@ def parse_place(text: str) -> Place:
         raise InvalidArgument(
             f"{text!r} is no place for images", hint="write crew/app, crew/* or reg.example/team/*"
         )
-    return Place(host, name, scheme.removesuffix("://"))
+    return CopySide(host, name, scheme.removesuffix("://"))
 
 
-def check_pair(source: Place, target: Place) -> None:
+def check_pair(source: CopySide, target: CopySide) -> None:
     if source.is_here == target.is_here:
         where = "both are on this hub" if source.is_here else "neither is on this hub"
         raise InvalidArgument(f"a copy goes to or from another registry: {where}")
@@ -71,7 +71,7 @@ def check_pair(source: Place, target: Place) -> None:
         raise InvalidArgument("* stands on both sides or on none")
 
 
-def wants_tag(patterns: Iterable[str], tag: str) -> bool:
+def is_tag_wanted(patterns: Iterable[str], tag: str) -> bool:
     """Return whether the tag matches one of the patterns; without patterns all tags do."""
     given = list(patterns)
     return not given or matches_any(tag, given)

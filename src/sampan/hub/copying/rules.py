@@ -18,7 +18,7 @@ from sqlalchemy import (
 
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound
 from sampan.hub.accounts.schema import accounts
-from sampan.hub.copying.names import Place, check_pair, parse_place
+from sampan.hub.copying.names import CopySide, check_pair, parse_place
 from sampan.hub.copying.schema import copies
 from sampan.hub.db.rows import make_record
 from sampan.hub.db.schema import namespaces
@@ -45,11 +45,11 @@ class Wanted:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rule:
+class CopyRule:
     id: int
     name: str
-    source: Place
-    target: Place
+    source: CopySide
+    target: CopySide
     source_text: str
     target_text: str
     tags: tuple[str, ...]
@@ -122,11 +122,11 @@ def run_now(connection: Connection, name: str) -> None:
         raise CopyNotFound(name)
 
 
-def list_rules(connection: Connection) -> list[Rule]:
+def list_rules(connection: Connection) -> list[CopyRule]:
     return [_make_rule(row) for row in connection.execute(select(copies).order_by(copies.c.name))]
 
 
-def get_rule(connection: Connection, name: str) -> Rule:
+def get_rule(connection: Connection, name: str) -> CopyRule:
     row = connection.execute(select(copies).where(copies.c.name == name)).first()
     if row is None:
         raise CopyNotFound(name)
@@ -148,7 +148,7 @@ def _is_claimable(now: int) -> ColumnElement[bool]:
     return copies.c.is_active & (copies.c.due_ns <= now) & free
 
 
-def claim_due(connection: Connection) -> Rule | None:
+def claim_due(connection: Connection) -> CopyRule | None:
     """Claim the rule that is due longest for this hub; None if there is none."""
     now = time.time_ns()
     due = _is_claimable(now)
@@ -163,7 +163,7 @@ def claim_due(connection: Connection) -> Rule | None:
     return _make_rule(row) if taken.rowcount else None
 
 
-def renew(connection: Connection, rule: Rule, log: str) -> bool:
+def renew(connection: Connection, rule: CopyRule, log: str) -> bool:
     """Extend the claim and store the log so far; return False if the rule was removed."""
     values = {"claimed_ns": time.time_ns(), "log": log[-LOG_MOST:]}
     return bool(
@@ -171,7 +171,7 @@ def renew(connection: Connection, rule: Rule, log: str) -> bool:
     )
 
 
-def end(connection: Connection, rule: Rule, *, copied: int, problem: str, log: str) -> None:
+def end(connection: Connection, rule: CopyRule, *, copied: int, problem: str, log: str) -> None:
     """Record a run's result and set the next time, counted from its start; a run that was requested
     meanwhile stays due.
     """
@@ -204,9 +204,9 @@ def find_administrator(connection: Connection) -> str:
     return str(found)
 
 
-def _make_rule(row: Row[tuple[object, ...]]) -> Rule:
+def _make_rule(row: Row[tuple[object, ...]]) -> CopyRule:
     return make_record(
-        Rule,
+        CopyRule,
         row,
         source=parse_place(row.source),
         target=parse_place(row.target),

@@ -14,12 +14,12 @@ import msgspec
 from sqlalchemy import Connection, select
 
 from sampan.errors import InvalidArgument, SampanError
-from sampan.hub.automation.sealing import Sealer
+from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.copying import rules
 from sampan.hub.copying.copier import Copier
-from sampan.hub.copying.names import Place, wants_tag
-from sampan.hub.copying.rules import Rule
-from sampan.hub.db.engine import Database
+from sampan.hub.copying.names import CopySide, is_tag_wanted
+from sampan.hub.copying.rules import CopyRule
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces, repositories, tags
 from sampan.lib.log import fields
 from sampan.lib.proxies import Proxies
@@ -51,8 +51,8 @@ class Runner:
 
     def __init__(
         self,
-        database: Database,
-        sealer: Sealer,
+        database: HubDatabase,
+        sealer: SecretSealer,
         *,
         own: str,
         make_token: MakeToken,
@@ -83,13 +83,13 @@ class Runner:
             if (rule := await self._database.write(rules.claim_due)) is not None:
                 tasks.create_task(self._try_rule(rule))
 
-    async def _try_rule(self, rule: Rule) -> None:
+    async def _try_rule(self, rule: CopyRule) -> None:
         try:
             await self._run_rule(rule)
         except Exception:  # the boundary of the task: the rule is due again once its claim ends
             log.exception("copy broke rule=%s", rule.name)
 
-    async def _run_rule(self, rule: Rule) -> None:
+    async def _run_rule(self, rule: CopyRule) -> None:
         journal, problem = _Journal(), ""
         renewal = asyncio.create_task(self._renew(rule, journal))
         try:
@@ -110,7 +110,7 @@ class Runner:
         )
         log.info(fields("copied", rule=rule.name, tags=journal.copied, problem=problem or None))
 
-    async def _renew(self, rule: Rule, journal: "_Journal") -> None:
+    async def _renew(self, rule: CopyRule, journal: "_Journal") -> None:
         """Store the log and extend the rule's claim every few seconds, until cancelled."""
         while True:
             await asyncio.sleep(RENEW_S / 30)
@@ -118,7 +118,7 @@ class Runner:
                 lambda connection: rules.renew(connection, rule, journal.text)
             )
 
-    async def _copy(self, rule: Rule, journal: "_Journal") -> None:
+    async def _copy(self, rule: CopyRule, journal: "_Journal") -> None:
         http = tuple(place.host for place in (rule.source, rule.target) if place.scheme == "http")
         registries = Registries(
             RegistrySettings(insecure=(*http, self._own), proxies=self._proxies)
@@ -133,14 +133,14 @@ class Runner:
             await registries.close()
 
     async def _copy_repository(
-        self, registries: Registries, rule: Rule, source: str, target: str, journal: "_Journal"
+        self, registries: Registries, rule: CopyRule, source: str, target: str, journal: "_Journal"
     ) -> None:
         """Copy the wanted tags of one repository; a failing tag doesn't stop the others."""
         reference = self._make_reference(rule.source, source)
         found = await Resolver(registries).tags(
             reference, credentials=self._make_credentials(rule, rule.source, source, PULL)
         )
-        wanted = [tag for tag in found if wants_tag(rule.tags, tag)]
+        wanted = [tag for tag in found if is_tag_wanted(rule.tags, tag)]
         if not wanted:
             journal.add(f"{source}: no such tags")
             return
@@ -157,7 +157,9 @@ class Runner:
             else:
                 journal.note(f"{source}:{tag}", target, is_new=is_new)
 
-    async def _list_names(self, registries: Registries, rule: Rule) -> Sequence[tuple[str, str]]:
+    async def _list_names(
+        self, registries: Registries, rule: CopyRule
+    ) -> Sequence[tuple[str, str]]:
         """Return the source and target name of each repository that the rule covers."""
         if not rule.source.is_pattern:
             return [(rule.source.name, rule.target.name)]
@@ -168,7 +170,7 @@ class Runner:
         pairs = ((name, rule.source.match(name)) for name in found)
         return [(name, rule.target.fill(rest)) for name, rest in pairs if rest is not None]
 
-    async def _read_catalog(self, registries: Registries, rule: Rule) -> list[str]:
+    async def _read_catalog(self, registries: Registries, rule: CopyRule) -> list[str]:
         repository = await self._open(registries, rule, rule.source, "catalog", PULL)
         found: list[str] = []
         path: str | None = "/v2/_catalog?n=1000"
@@ -186,17 +188,19 @@ class Runner:
         return found
 
     async def _open(
-        self, registries: Registries, rule: Rule, place: Place, name: str, actions: str
+        self, registries: Registries, rule: CopyRule, place: CopySide, name: str, actions: str
     ) -> Repository:
         credentials = self._make_credentials(rule, place, name, actions)
         return await registries.repository(
             self._make_reference(place, name), credentials, actions=actions
         )
 
-    def _make_reference(self, place: Place, name: str) -> Reference:
+    def _make_reference(self, place: CopySide, name: str) -> Reference:
         return Reference(place.host or self._own, name)
 
-    def _make_credentials(self, rule: Rule, place: Place, name: str, actions: str) -> Credentials:
+    def _make_credentials(
+        self, rule: CopyRule, place: CopySide, name: str, actions: str
+    ) -> Credentials:
         if place.is_here:
             return Credentials(registry_token=self._make_token(rule.creator, name, actions))
         if not rule.username:
@@ -241,7 +245,7 @@ def _find_pushed(connection: Connection) -> list[str]:
     return [rule.name for rule in waiting if not rule.is_running and _has_moved(connection, rule)]
 
 
-def _has_moved(connection: Connection, rule: Rule) -> bool:
+def _has_moved(connection: Connection, rule: CopyRule) -> bool:
     query = (
         select(namespaces.c.name + "/" + repositories.c.name, tags.c.name)
         .join_from(tags, repositories)
@@ -249,6 +253,6 @@ def _has_moved(connection: Connection, rule: Rule) -> bool:
         .where(tags.c.pushed_ns > rule.begun_ns, repositories.c.updated_ns > rule.begun_ns)
     )
     return any(
-        rule.source.match(name) is not None and wants_tag(rule.tags, tag)
+        rule.source.match(name) is not None and is_tag_wanted(rule.tags, tag)
         for name, tag in connection.execute(query)
     )

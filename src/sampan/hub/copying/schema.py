@@ -6,9 +6,9 @@ set while a hub is at it, and renewed: several hubs on one database don't copy t
 
 from sqlalchemy import BigInteger, Boolean, Column, Integer, String, Table, Text, false
 
-from sampan.hub.db.migrations import Part
+from sampan.hub.db.migrations import SchemaPart
 from sampan.hub.db.schema import Identifier, metadata
-from sampan.hub.tidying.older import renew_copies
+from sampan.hub.tidying.pattern_migration import renew_copies
 
 copies = Table(
     "copies",
@@ -34,4 +34,4 @@ copies = Table(
     sqlite_autoincrement=True,
 )
 
-PART = Part("copies", (copies,), steps=(renew_copies,))
+PART = SchemaPart("copies", (copies,), steps=(renew_copies,))

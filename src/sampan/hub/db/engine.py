@@ -65,16 +65,16 @@ class BadValue(InvalidArgument):
         super().__init__("text with characters that can't be stored")
 
 
-def default_url(root: Path) -> str:
+def make_default_url(root: Path) -> str:
     return f"sqlite:///{root / 'hub.db'}"
 
 
-class Database:
+class HubDatabase:
     """Owns the connections and runs transactions, which don't nest within a thread."""
 
     def __init__(self, url: str, workers: Workers) -> None:
         self._workers = workers
-        self._engine = _engine(url)
+        self._engine = _make_engine(url)
         self._turn = asyncio.Lock()  # writers wait here without holding a worker thread
         self._writer = threading.Lock()
         self._written = 0  # transactions
@@ -169,7 +169,7 @@ class Database:
         self._engine.dispose()
 
 
-def _engine(url: str) -> Engine:
+def _make_engine(url: str) -> Engine:
     try:
         parsed = sqlalchemy.make_url(url)
     except (sqlalchemy.exc.ArgumentError, ValueError) as error:

@@ -14,7 +14,7 @@ from pathlib import Path
 from sqlalchemy import Connection
 from sqlalchemy.exc import DBAPIError
 
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.log import fields
 from sampan.lib.tasks import TaskGroup, tasks_beside
 from sampan.lib.workers import Workers
@@ -28,7 +28,7 @@ LOOK_EVERY_S = 3.0
 
 
 @contextmanager
-def hold(database: Database, number: int) -> Iterator[None]:
+def hold(database: HubDatabase, number: int) -> Iterator[None]:
     """Hold an advisory lock, blocking until no other process has it."""
     with database.connect_alone() as connection:
         connection.exec_driver_sql(f"SELECT pg_advisory_lock({number})")
@@ -38,7 +38,7 @@ def hold(database: Database, number: int) -> Iterator[None]:
 class Turn:
     """An advisory lock that is held for long. Methods block; one caller at a time."""
 
-    def __init__(self, database: Database, number: int) -> None:
+    def __init__(self, database: HubDatabase, number: int) -> None:
         self._database = database
         self._number = number
         self._connection: Connection | None = None
@@ -100,7 +100,7 @@ class SweepLock:
     PostgreSQL also an advisory lock. It blocks, and excludes threads as well as processes.
     """
 
-    def __init__(self, path: Path, database: Database | None = None) -> None:
+    def __init__(self, path: Path, database: HubDatabase | None = None) -> None:
         self._path = path
         self._database = None if database is None or database.is_sqlite else database
 

@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from sqlalchemy import Column, Connection, Integer, MetaData, String, Table, insert, select, update
 
 from sampan.errors import Conflict
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
@@ -36,7 +36,7 @@ _versions = Table(
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class SchemaPart:
     """One part's tables, in the order of their references, and its migration steps."""
 
     name: str
@@ -52,7 +52,7 @@ class NewerSchema(Conflict):
         )
 
 
-def migrate(database: Database, parts: Sequence[Part]) -> None:
+def migrate(database: HubDatabase, parts: Sequence[SchemaPart]) -> None:
     """Create or upgrade the tables of `parts`; later ones may refer to earlier ones."""
 
     def run(connection: Connection) -> None:
@@ -66,7 +66,7 @@ def migrate(database: Database, parts: Sequence[Part]) -> None:
     database.write_now(run)
 
 
-def _bring_up(connection: Connection, part: Part) -> None:
+def _bring_up(connection: Connection, part: SchemaPart) -> None:
     """Create a part's tables, or run its missing steps. Raises NewerSchema."""
     found = connection.execute(
         select(_versions.c.version).where(_versions.c.part == part.name)

@@ -36,8 +36,8 @@ from sqlalchemy import (
 )
 from sqlalchemy.types import TypeEngine
 
-from sampan.hub.db.migrations import Part
-from sampan.hub.tidying.older import renew_rules
+from sampan.hub.db.migrations import SchemaPart
+from sampan.hub.tidying.pattern_migration import renew_rules
 
 metadata = MetaData()  # of all parts of the hub: accounts and webhooks add theirs
 
@@ -278,7 +278,7 @@ def _add_audit_log(connection: Connection) -> None:
     connection.exec_driver_sql("CREATE INDEX audit_log_by_time ON audit_log (time_ns)")
 
 
-PART = Part(
+PART = SchemaPart(
     "registry",
     (
         namespaces,

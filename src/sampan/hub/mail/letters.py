@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from sampan.hub.accounts.throttle import Hourly, TooManyAttempts, place_of
+from sampan.hub.accounts.throttle import Hourly, TooManyAttempts, make_address_key
 from sampan.hub.accounts.users import Account
 from sampan.lib.dataclass import dataclass
 
@@ -18,14 +18,14 @@ class Letter:
     text: str
 
 
-class Outbox(Protocol):
+class MailQueue(Protocol):
     """Queues an e-mail for delivery: see outbox.py."""
 
     def post(self, letter: Letter) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
-class Writer:
+class LetterWriter:
     """Writes e-mails with links to `base_url`: a request's own address can't be trusted with
     secrets.
     """
@@ -88,7 +88,7 @@ class Writer:
 class Post:
     """Sends e-mails within hourly limits; without an outbox it sends none."""
 
-    def __init__(self, writer: Writer, outbox: Outbox | None = None) -> None:
+    def __init__(self, writer: LetterWriter, outbox: MailQueue | None = None) -> None:
         self.writer = writer
         self._outbox = outbox
         self._room = Hourly(LETTERS_PER_HOUR)
@@ -106,7 +106,7 @@ class Post:
 
     def count_request(self, address: str) -> None:
         """Count a request for a new password from this address. Raises TooManyAttempts."""
-        if wait_s := self._requests.take(place_of(address)):
+        if wait_s := self._requests.take(make_address_key(address)):
             raise TooManyAttempts(wait_s=wait_s, what="too many requests for new passwords")
 
     def count_caused(self, name: str, number: int = 1) -> None:

@@ -15,7 +15,7 @@ from email.message import EmailMessage
 from email.utils import formatdate, make_msgid, parseaddr
 
 from sampan.errors import InvalidArgument, Unavailable
-from sampan.hub.company.settings import Mail, host_and_port
+from sampan.hub.company.settings import Mail, split_server_url
 from sampan.hub.mail.letters import Letter
 from sampan.lib.log import fields
 from sampan.lib.tasks import TaskGroup
@@ -86,7 +86,7 @@ def send_now(settings: Mail, letter: Letter) -> None:
 
 def send(settings: Mail, tls: ssl.SSLContext, letter: Letter) -> None:
     """Deliver an e-mail to the mail server. Blocks. Raises MailFailed."""
-    scheme, host, port = host_and_port(settings.server)
+    scheme, host, port = split_server_url(settings.server)
     try:
         if scheme == "smtps":
             server: smtplib.SMTP = smtplib.SMTP_SSL(host, port, timeout=LIMIT_S, context=tls)

@@ -17,11 +17,11 @@ from functools import partial
 from pathlib import Path
 
 from sampan.errors import SampanError
+from sampan.hub.mirror.cache import Shelf
 from sampan.hub.mirror.settings import Upstream
-from sampan.hub.mirror.shelf import Shelf
-from sampan.hub.mirror.upstreams import Remote
-from sampan.hub.v2.errors import expected
-from sampan.hub.v2.names import algorithm_of, hasher
+from sampan.hub.mirror.upstreams import UpstreamClient
+from sampan.hub.v2.errors import convert_error
+from sampan.hub.v2.names import get_algorithm, make_hasher
 from sampan.lib.tasks import TaskGroup
 from sampan.lib.workers import Workers
 from sampan.registry.failures import BlobCorrupt
@@ -71,7 +71,7 @@ class Download:
 class Downloads:
     """The downloads under way, by registry, repository and digest."""
 
-    def __init__(self, remote: Remote, shelf: Shelf, workers: Workers) -> None:
+    def __init__(self, remote: UpstreamClient, shelf: Shelf, workers: Workers) -> None:
         self._remote = remote
         self._shelf = shelf
         self._workers = workers
@@ -92,7 +92,7 @@ class Downloads:
             if await self._workers.run(self._shelf.find_size, digest) is None:
                 await self._fetch(download, upstream, name, digest)
         except Exception as error:  # noqa: BLE001 - the boundary of the task: told to its clients
-            failure = expected(error, what=f"mirror {upstream.name}/{name} {digest}")
+            failure = convert_error(error, what=f"mirror {upstream.name}/{name} {digest}")
         finally:
             del self._running[upstream.name, name, digest]
         await download.change(lambda: download.end(failure))
@@ -102,7 +102,7 @@ class Downloads:
         size = descriptor.size
         await self._workers.run(self._shelf.make_room, size)
         number, text = tempfile.mkstemp(dir=self._shelf.staging)
-        path, hashed = Path(text), hasher(algorithm_of(digest))
+        path, hashed = Path(text), make_hasher(get_algorithm(digest))
 
         def write(piece: bytes) -> None:
             out.write(piece)
@@ -126,7 +126,7 @@ class Downloads:
                             waiting.clear()
                             await download.change(partial(download.show, end))
                 await self._workers.run(write, bytes(waiting))
-            if f"{algorithm_of(digest)}:{hashed.hexdigest()}" != digest:
+            if f"{get_algorithm(digest)}:{hashed.hexdigest()}" != digest:
                 raise BlobCorrupt(digest=digest)
             await self._workers.run(self._shelf.put, digest, path)
             await download.change(lambda: download.show(size))

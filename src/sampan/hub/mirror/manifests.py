@@ -12,11 +12,11 @@ import time
 from collections.abc import Callable
 
 from sampan.errors import SampanError
+from sampan.hub.mirror.cache import CachedReference, Shelf
 from sampan.hub.mirror.settings import Upstream
-from sampan.hub.mirror.shelf import Named, Shelf
-from sampan.hub.mirror.upstreams import Remote
+from sampan.hub.mirror.upstreams import UpstreamClient
 from sampan.hub.v2.errors import ManifestUnknown, RegistryFailure
-from sampan.hub.v2.names import algorithm_of, digest_of, is_digest
+from sampan.hub.v2.names import compute_digest, get_algorithm, is_digest
 from sampan.lib.locks import KeyedLocks
 from sampan.lib.log import fields
 from sampan.lib.workers import Workers
@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 PATIENCE_S = 10.0  # with a registry whose answer isn't needed
 REST_S = 60.0
 
-Kept = tuple[Named, bytes]
+Kept = tuple[CachedReference, bytes]
 
 
 class UpstreamBusy(RegistryFailure):
@@ -72,7 +72,7 @@ class Manifests:
 
     def __init__(
         self,
-        remote: Remote,
+        remote: UpstreamClient,
         shelf: Shelf,
         workers: Workers,
         *,
@@ -112,7 +112,7 @@ class Manifests:
                 self._resting[upstream.name] = self._clock() + REST_S
                 return kept
 
-    def _is_good(self, upstream: Upstream, named: Named, reference: str) -> bool:
+    def _is_good(self, upstream: Upstream, named: CachedReference, reference: str) -> bool:
         now = self._clock()
         is_fresh = 0 <= now - named.asked_s < self._age_s
         return is_digest(reference) or is_fresh or now < self._resting.get(upstream.name, 0.0)
@@ -123,17 +123,17 @@ class Manifests:
         named, payload = kept
         if await self._remote.ask_digest(upstream, name, reference) != named.digest:
             return await self._fetch(upstream, name, reference, key)
-        named = Named(named.digest, named.media_type, self._clock())
+        named = CachedReference(named.digest, named.media_type, self._clock())
         await self._workers.run(self._shelf.keep, key, named)
         return named, payload
 
     async def _fetch(self, upstream: Upstream, name: str, reference: str, key: str) -> Kept:
         payload, media_type, told = await self._remote.read_manifest(upstream, name, reference)
         wanted = reference if is_digest(reference) else told
-        digest = digest_of(payload, algorithm_of(wanted) if wanted else "sha256")
+        digest = compute_digest(payload, get_algorithm(wanted) if wanted else "sha256")
         if wanted and digest != wanted:
             raise BlobCorrupt(digest=wanted)
-        named = Named(digest, media_type, self._clock())
+        named = CachedReference(digest, media_type, self._clock())
         await self._workers.run(self._shelf.keep, key, named, payload)
         if not is_digest(reference):  # clients go on by digest
             await self._workers.run(self._shelf.keep, f"{upstream.name}/{name}@{digest}", named)

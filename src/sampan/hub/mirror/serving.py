@@ -24,23 +24,30 @@ from urllib.parse import urlencode
 from aiohttp import web
 
 from sampan.errors import Cancelled, SampanError
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
+from sampan.hub.mirror.cache import Shelf
 from sampan.hub.mirror.downloads import Download, Downloads
 from sampan.hub.mirror.manifests import Manifests, explain, is_refusal
 from sampan.hub.mirror.settings import Upstream, expand
-from sampan.hub.mirror.shelf import Shelf
-from sampan.hub.mirror.upstreams import Remote
+from sampan.hub.mirror.upstreams import UpstreamClient
 from sampan.hub.v2 import repositories
 from sampan.hub.v2.errors import (
     API_VERSION,
     BlobUnknown,
     NameUnknown,
     NotOffered,
-    error_response,
-    expected,
+    convert_error,
+    make_error_response,
 )
-from sampan.hub.v2.names import Resource, Target, check_digest, check_tag, is_digest, parse_path
-from sampan.hub.v2.serving import BlobSender, is_known, not_modified, send_pieces
+from sampan.hub.v2.names import (
+    RegistryResource,
+    RequestTarget,
+    check_digest,
+    check_tag,
+    is_digest,
+    parse_path,
+)
+from sampan.hub.v2.serving import BlobSender, answer_not_modified, is_known, send_pieces
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.proxies import read_proxies
@@ -59,12 +66,12 @@ OFFICIAL = "library/"
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class MirrorRequest:
     """A request for mirrored content; with `is_guess` it may be meant for the hub itself."""
 
     upstream: Upstream
     name: str
-    target: Target
+    target: RequestTarget
     is_guess: bool = False
 
 
@@ -78,14 +85,14 @@ class Mirror:
         root: Path,
         quota: int,
         age_s: int,
-        database: Database,
+        database: HubDatabase,
         workers: Workers,
     ) -> None:
         self._upstreams = {upstream.name: upstream for upstream in upstreams}
         self._database = database
         self._workers = workers
         self._shelf = Shelf(root / PREFIX, quota)
-        self._remote = Remote(upstreams, read_proxies(os.environ))
+        self._remote = UpstreamClient(upstreams, read_proxies(os.environ))
         self._manifests = Manifests(self._remote, self._shelf, workers, age_s=age_s)
         self._downloads = Downloads(self._remote, self._shelf, workers)
         self._sender = BlobSender(self._shelf.blobs, workers)
@@ -115,15 +122,17 @@ class Mirror:
             try:
                 return await self._answer(request, asked)
             except ConnectionError as error:
-                return error_response(Cancelled(str(error) or "client went away"))
+                return make_error_response(Cancelled(str(error) or "client went away"))
             except Exception as error:  # noqa: BLE001 - the boundary of a request
                 if asked.is_guess:
                     return await handler(request)
-                return error_response(expected(error, what=f"{request.method} {request.path}"))
+                return make_error_response(
+                    convert_error(error, what=f"{request.method} {request.path}")
+                )
 
         return mirror
 
-    def find(self, request: web.Request) -> Asked | None:
+    def find(self, request: web.Request) -> MirrorRequest | None:
         """Return what a request asks of a mirrored registry; None if it is for the hub itself."""
         path, named = request.path, request.query.get("ns", "")
         if path.startswith(f"/{PREFIX}/"):
@@ -137,40 +146,49 @@ class Mirror:
             return None
         if named:
             upstream = self._upstreams.get(named)
-            return Asked(upstream, expand(upstream, target.name), target) if upstream else None
+            return (
+                MirrorRequest(upstream, expand(upstream, target.name), target) if upstream else None
+            )
         prefix, _, rest = target.name.partition("/")
         if prefix == PREFIX:
             first, _, name = rest.partition("/")
             upstream = self._upstreams.get(first)
-            return Asked(upstream, expand(upstream, name), target) if upstream and name else None
+            return (
+                MirrorRequest(upstream, expand(upstream, name), target)
+                if upstream and name
+                else None
+            )
         upstream = self._upstreams.get(HUB_DOMAIN)
-        is_read = request.method == "GET" and target.resource in {Resource.MANIFEST, Resource.BLOB}
+        is_read = request.method == "GET" and target.resource in {
+            RegistryResource.MANIFEST,
+            RegistryResource.BLOB,
+        }
         if upstream is None or not is_read or not target.repository.startswith(OFFICIAL):
             return None
-        return Asked(upstream, target.repository, target, is_guess=True)
+        return MirrorRequest(upstream, target.repository, target, is_guess=True)
 
     async def _is_own(self, name: str) -> bool:
         found = await self._database.read(lambda connection: repositories.find_id(connection, name))
         return found is not None
 
-    async def _answer(self, request: web.Request, asked: Asked) -> web.StreamResponse:
+    async def _answer(self, request: web.Request, asked: MirrorRequest) -> web.StreamResponse:
         if request.method not in {"GET", "HEAD"}:
             raise NotOffered("a mirror is for pulling only")
-        if asked.target.resource is Resource.BASE:
+        if asked.target.resource is RegistryResource.BASE:
             return web.json_response({}, headers=API_VERSION)
-        if asked.target.resource is Resource.MANIFEST:
+        if asked.target.resource is RegistryResource.MANIFEST:
             return await self._send_manifest(request, asked)
-        if asked.target.resource is Resource.BLOB:
+        if asked.target.resource is RegistryResource.BLOB:
             return await self._send_blob(request, asked)
-        if asked.target.resource is Resource.TAGS:
+        if asked.target.resource is RegistryResource.TAGS:
             return await self._send_list(request, asked, "tags/list", "application/json")
-        if asked.target.resource is Resource.REFERRERS:
+        if asked.target.resource is RegistryResource.REFERRERS:
             path = f"referrers/{check_digest(asked.target.item)}"
             return await self._send_list(request, asked, path, mediatypes.OCI_INDEX)
         raise NotOffered("a mirror is for pulling only")
 
     async def _send_list(
-        self, request: web.Request, asked: Asked, path: str, media_type: str
+        self, request: web.Request, asked: MirrorRequest, path: str, media_type: str
     ) -> web.Response:
         """Pass on upstream's list of tags or referrers; lists aren't cached."""
         query = {name: value for name, value in request.query.items() if name != "ns"}
@@ -188,12 +206,14 @@ class Mirror:
             headers["Link"] = f'<{request.rel_url.raw_path}?{more}{named}>; rel="next"'
         return web.Response(body=payload, headers=headers)
 
-    async def _send_manifest(self, request: web.Request, asked: Asked) -> web.StreamResponse:
+    async def _send_manifest(
+        self, request: web.Request, asked: MirrorRequest
+    ) -> web.StreamResponse:
         item = asked.target.item
         reference = check_digest(item) if is_digest(item) else check_tag(item)
         named, payload = await self._manifests.get(asked.upstream, asked.name, reference)
         if is_known(request, named.digest):
-            return not_modified(named.digest)
+            return answer_not_modified(named.digest)
         headers = {
             **API_VERSION,
             "Content-Type": named.media_type,
@@ -203,7 +223,7 @@ class Mirror:
         }
         return web.Response(body=payload, headers=headers)
 
-    async def _send_blob(self, request: web.Request, asked: Asked) -> web.StreamResponse:
+    async def _send_blob(self, request: web.Request, asked: MirrorRequest) -> web.StreamResponse:
         digest = check_digest(asked.target.item)
         size = await self._workers.run(self._shelf.find_size, digest)
         if size is not None:

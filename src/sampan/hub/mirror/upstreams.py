@@ -25,7 +25,7 @@ BYTES = "application/octet-stream"
 _ACCEPT = {"Accept": ", ".join(mediatypes.ACCEPTED)}
 
 
-class Remote:
+class UpstreamClient:
     """A client of the mirrored registries. Raises the registry client's errors."""
 
     def __init__(self, upstreams: Iterable[Upstream], proxies: Proxies) -> None:

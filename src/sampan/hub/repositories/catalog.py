@@ -5,14 +5,14 @@ from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, func, or_, select
 
-from sampan.hub.accounts.schema import stars
-from sampan.hub.accounts.standing import (
-    Repository,
-    involved,
-    repository_query,
-    visible,
+from sampan.hub.accounts.repository_access import (
+    HubRepository,
+    match_involved,
+    match_visible,
+    select_repositories,
 )
-from sampan.hub.accounts.users import Caller
+from sampan.hub.accounts.schema import stars
+from sampan.hub.accounts.users import Principal
 from sampan.hub.automation.schema import build_sources
 from sampan.hub.db.rows import list_page
 from sampan.hub.db.schema import blobs, namespaces, repositories, repository_blobs
@@ -31,23 +31,23 @@ ORDERINGS: dict[str, tuple[ColumnElement[Any], ...]] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class RepositoryPage:
     """One page of repositories, and the number of all."""
 
-    repositories: Sequence[Repository]
+    repositories: Sequence[HubRepository]
     count: int
 
 
-def in_namespace(
+def list_in_namespace(
     connection: Connection,
-    caller: Caller,
+    caller: Principal,
     namespace: str,
     *,
     name: str = "",
     ordering: str = "updated",
     limit: int = PAGE,
     offset: int = 0,
-) -> Found:
+) -> RepositoryPage:
     wanted = namespaces.c.name == namespace
     if name:
         wanted &= _NAME.contains(name, autoescape=True)
@@ -56,13 +56,13 @@ def in_namespace(
 
 def search(
     connection: Connection,
-    caller: Caller,
+    caller: Principal,
     words: str,
     *,
     ordering: str = "stars",
     limit: int = PAGE,
     offset: int = 0,
-) -> Found:
+) -> RepositoryPage:
     """Find the repositories that have every word in their name, namespace or short description."""
     wanted: ColumnElement[bool] = repositories.c.id.is_not(None)
     for word in words.lower().split()[:8]:
@@ -74,53 +74,53 @@ def search(
     return _list_visible(connection, caller, wanted, ordering, (limit, offset))
 
 
-def of_account(
+def list_for_account(
     connection: Connection,
-    caller: Caller,
+    caller: Principal,
     *,
     words: str = "",
     ordering: str = "updated",
     limit: int = PAGE,
     offset: int = 0,
-) -> Found:
+) -> RepositoryPage:
     """List the caller's own repositories and those that they have a role in."""
     if caller.account is None:
-        return Found((), 0)
-    wanted = or_(repositories.c.namespace_id == caller.id, involved(caller.account))
+        return RepositoryPage((), 0)
+    wanted = or_(repositories.c.namespace_id == caller.id, match_involved(caller.account))
     if words:
         full = namespaces.c.name + "/" + _NAME
         wanted &= full.contains(words.lower(), autoescape=True)
     return _list_visible(connection, caller, wanted, ordering, (limit, offset))
 
 
-def starred(connection: Connection, caller: Caller, *, limit: int = PAGE) -> Found:
+def list_starred(connection: Connection, caller: Principal, *, limit: int = PAGE) -> RepositoryPage:
     if caller.id is None:
-        return Found((), 0)
+        return RepositoryPage((), 0)
     mine = select(stars.c.repository_id).where(stars.c.account_id == caller.id)
     return _list_visible(connection, caller, repositories.c.id.in_(mine), "updated", (limit, 0))
 
 
 def _list_visible(
     connection: Connection,
-    caller: Caller,
+    caller: Principal,
     wanted: ColumnElement[bool],
     ordering: str,
     part: tuple[int, int],
-) -> Found:
+) -> RepositoryPage:
     """Return the `part` (limit, offset) of the wanted repositories that the caller may read."""
     order = (*ORDERINGS.get(ordering, ORDERINGS["updated"]), repositories.c.id)
-    query = repository_query().where(wanted, visible(caller)).order_by(*order)
-    return Found(*list_page(connection, Repository, query, *part))
+    query = select_repositories().where(wanted, match_visible(caller)).order_by(*order)
+    return RepositoryPage(*list_page(connection, HubRepository, query, *part))
 
 
-def automated(connection: Connection, found: Iterable[Repository]) -> frozenset[int]:
+def filter_automated(connection: Connection, found: Iterable[HubRepository]) -> frozenset[int]:
     """Return the ids of the repositories that are built from a source."""
     ids = [each.id for each in found]
     linked = select(build_sources.c.repository_id).where(build_sources.c.repository_id.in_(ids))
     return frozenset(connection.execute(linked).scalars())
 
 
-def stored_bytes(connection: Connection, found: Iterable[Repository]) -> dict[int, int]:
+def count_stored_bytes(connection: Connection, found: Iterable[HubRepository]) -> dict[int, int]:
     """Return the size of each repository's blobs, by its id."""
     ids = [each.id for each in found]
     rows = connection.execute(
@@ -132,7 +132,7 @@ def stored_bytes(connection: Connection, found: Iterable[Repository]) -> dict[in
     return dict.fromkeys(ids, 0) | {row.repository_id: int(row.size) for row in rows}
 
 
-def has_starred(connection: Connection, caller: Caller, repository_id: int) -> bool:
+def has_starred(connection: Connection, caller: Principal, repository_id: int) -> bool:
     if caller.id is None:
         return False
     mine = (stars.c.account_id == caller.id) & (stars.c.repository_id == repository_id)

@@ -9,19 +9,19 @@ from sampan.errors import Denied, NotFound, Unauthenticated
 from sampan.hub.accounts import users
 from sampan.hub.accounts.names import check_description, check_overview
 from sampan.hub.accounts.permissions import Right
-from sampan.hub.accounts.plans import Plan, check_private, quota_of
-from sampan.hub.accounts.schema import stars
-from sampan.hub.accounts.standing import (
-    Repository,
+from sampan.hub.accounts.quota_settings import DefaultQuotas, check_private, find_quota
+from sampan.hub.accounts.repository_access import (
+    HubRepository,
     RepositoryNotFound,
-    demand,
     find_repository,
-    see,
+    require_readable,
+    require_right,
 )
-from sampan.hub.accounts.users import Caller
+from sampan.hub.accounts.schema import stars
+from sampan.hub.accounts.users import Principal
 from sampan.hub.audit.entries import note
 from sampan.hub.db.schema import repositories, uploads
-from sampan.hub.repositories.moving import free_name
+from sampan.hub.repositories.moves import check_name_is_free
 from sampan.hub.tidying.rules import check_removal
 from sampan.hub.v2 import manifests, releases
 from sampan.hub.v2 import repositories as registry
@@ -44,22 +44,22 @@ class ReadOnlyToken(Denied):
 
 def create(
     connection: Connection,
-    caller: Caller,
+    caller: Principal,
     namespace: str,
     name: str,
     *,
     is_private: bool,
     description: str = "",
     full_description: str = "",
-    plan: Plan,
-) -> Repository:
+    plan: DefaultQuotas,
+) -> HubRepository:
     """Create a repository, if the caller may. Raises BadName, RepositoryExists, NotAllowed,
     NamespaceNotFound, SignInFirst, PrivateFull.
     """
     if caller.account is None:
         raise SignInFirst
     path = f"{namespace}/{name}"
-    free_name(connection, caller, namespace, name)
+    check_name_is_free(connection, caller, namespace, name)
     if is_private:
         check_private(connection, namespace, plan)
     made = registry.ensure(connection, path, is_private=is_private)
@@ -77,7 +77,7 @@ def create(
     return _read_again(connection, namespace, name)
 
 
-def _read_again(connection: Connection, namespace: str, name: str) -> Repository:
+def _read_again(connection: Connection, namespace: str, name: str) -> HubRepository:
     found = find_repository(connection, namespace, name)
     if found is None:
         raise RepositoryNotFound(f"{namespace}/{name}")
@@ -86,20 +86,20 @@ def _read_again(connection: Connection, namespace: str, name: str) -> Repository
 
 def edit(
     connection: Connection,
-    caller: Caller,
+    caller: Principal,
     namespace: str,
     name: str,
     *,
     description: str | None = None,
     full_description: str | None = None,
     is_private: bool | None = None,
-    plan: Plan,
-) -> Repository:
+    plan: DefaultQuotas,
+) -> HubRepository:
     """Change the settings that aren't None. Raises RepositoryNotFound, NotAllowed, BadName,
     PrivateFull.
     """
-    seen = demand(connection, caller, namespace, name, Right.EDIT)
-    values: dict[str, object] = {"updated_ns": users.now_ns()}
+    seen = require_right(connection, caller, namespace, name, Right.EDIT)
+    values: dict[str, object] = {"updated_ns": users.get_now_ns()}
     if description is not None:
         values["description"] = check_description(description)
     if full_description is not None:
@@ -119,13 +119,13 @@ def edit(
     return _read_again(connection, namespace, name)
 
 
-def remove(connection: Connection, caller: Caller, namespace: str, name: str) -> list[str]:
+def remove(connection: Connection, caller: Principal, namespace: str, name: str) -> list[str]:
     """Delete a repository and return the ids of its unfinished uploads, whose files the caller
     removes.
 
     Its blobs are left to the garbage collection. Raises RepositoryNotFound, NotAllowed.
     """
-    seen = demand(connection, caller, namespace, name, Right.DELETE)
+    seen = require_right(connection, caller, namespace, name, Right.DELETE)
     under_way = select(uploads.c.id).where(uploads.c.repository_id == seen.repository.id)
     found = list(connection.execute(under_way).scalars())
     connection.execute(delete(repositories).where(repositories.c.id == seen.repository.id))
@@ -135,38 +135,38 @@ def remove(connection: Connection, caller: Caller, namespace: str, name: str) ->
 
 def remove_tag(
     connection: Connection,
-    caller: Caller,
+    caller: Principal,
     namespace: str,
     name: str,
     tag: str,
     *,
-    plan: Plan,
+    plan: DefaultQuotas,
     disk_is_short: bool = False,
 ) -> None:
     """Raises RepositoryNotFound, TagNotFound, NotAllowed, TagImmutable."""
-    seen = demand(connection, caller, namespace, name, Right.DELETE_TAGS)
+    seen = require_right(connection, caller, namespace, name, Right.DELETE_TAGS)
     check_removal(connection, seen.repository.id, [tag])
-    quota = quota_of(connection, seen.repository.namespace, plan)
+    quota = find_quota(connection, seen.repository.namespace, plan)
     releases_now = disk_is_short or quota is not None
     if not manifests.remove_tag(connection, seen.repository.id, tag, releases_now=releases_now):
         raise TagNotFound(seen.repository.path, tag)
 
 
-def remove_untagged(connection: Connection, caller: Caller, namespace: str, name: str) -> None:
+def remove_untagged(connection: Connection, caller: Principal, namespace: str, name: str) -> None:
     """Release the images without a tag: they no longer count, and are collected after a lease.
     Raises RepositoryNotFound, NotAllowed.
     """
-    found = demand(connection, caller, namespace, name, Right.DELETE_TAGS).repository
-    releases.let_go(connection, found.id, releases.list_untagged(connection, found.id))
+    found = require_right(connection, caller, namespace, name, Right.DELETE_TAGS).repository
+    releases.release_manifests(connection, found.id, releases.list_untagged(connection, found.id))
 
 
 def set_star(
-    connection: Connection, caller: Caller, namespace: str, name: str, *, on: bool
+    connection: Connection, caller: Principal, namespace: str, name: str, *, on: bool
 ) -> None:
     """Add or remove the caller's star. Raises RepositoryNotFound, SignInFirst, ReadOnlyToken."""
     if caller.id is None:
         raise SignInFirst
-    repository_id = see(connection, caller, namespace, name).repository.id
+    repository_id = require_readable(connection, caller, namespace, name).repository.id
     if not caller.may_write or caller.is_organisation:  # after looking: a hidden one stays hidden
         raise ReadOnlyToken
     mine = (stars.c.repository_id == repository_id) & (stars.c.account_id == caller.id)
@@ -174,7 +174,7 @@ def set_star(
     if on:
         connection.execute(
             insert(stars).values(
-                repository_id=repository_id, account_id=caller.id, starred_ns=users.now_ns()
+                repository_id=repository_id, account_id=caller.id, starred_ns=users.get_now_ns()
             )
         )
     count = select(func.count()).where(stars.c.repository_id == repository_id).scalar_subquery()

@@ -16,14 +16,14 @@ class Layer:
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class HistoryLine:
     """One line of an image's history; `layer` is None for those that changed no files."""
 
     created_by: str
     layer: Layer | None
 
 
-def history(config: bytes, layers: Sequence[Layer]) -> list[Step]:
+def pair_with_layers(config: bytes, layers: Sequence[Layer]) -> list[HistoryLine]:
     """Pair the config's history with the layers; return the layers alone if the two don't fit."""
     try:
         entries = msgspec.json.decode(config).get("history") or []
@@ -34,12 +34,14 @@ def history(config: bytes, layers: Sequence[Layer]) -> list[Step]:
     except (msgspec.MsgspecError, AttributeError, TypeError):
         made = []
     if sum(not empty for _, empty in made) != len(layers):
-        return [Step("", layer) for layer in layers]
+        return [HistoryLine("", layer) for layer in layers]
     rest = iter(layers)
-    return [Step(readable(by), None if empty else next(rest)) for by, empty in made]
+    return [
+        HistoryLine(format_instruction(by), None if empty else next(rest)) for by, empty in made
+    ]
 
 
-def readable(created_by: str) -> str:
+def format_instruction(created_by: str) -> str:
     """Turn a history's `created_by` back into the Dockerfile's instruction, nearly."""
     text = created_by.strip()
     for prefix, instead in (

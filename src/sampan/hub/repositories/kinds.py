@@ -6,12 +6,12 @@ cosign's signatures have the config of an image. Attestations are told apart by 
 
 from collections.abc import Iterable
 
-from sampan.hub.tidying.retention import belongs_to
+from sampan.hub.tidying.retention import find_subject_digest
 from sampan.lib.dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class ArtifactKind:
     """A kind of artifact; `name` is for programs. In the command, {where} is the repository with
     its host, {reference} a tag or digest, and {subject} the digest of the image that it is attached
     to.
@@ -22,19 +22,25 @@ class Kind:
     command: str = "oras pull {where}{reference}"
 
 
-IMAGE = Kind("image", "Image", "docker pull {where}{reference}")
-HELM = Kind("helm", "Helm chart", "helm pull oci://{where} --version {version}")
-WASM = Kind("wasm", "WASM module")
-COMPOSE = Kind("compose", "Compose project", "docker compose -f oci://{where}{reference} up")
-PLUGIN = Kind("plugin", "Docker plugin", "docker plugin install {where}{reference}")
-ARTIFACT = Kind("artifact", "Artifact")
-SIGNATURE = Kind(
+IMAGE = ArtifactKind("image", "Image", "docker pull {where}{reference}")
+HELM = ArtifactKind("helm", "Helm chart", "helm pull oci://{where} --version {version}")
+WASM = ArtifactKind("wasm", "WASM module")
+COMPOSE = ArtifactKind(
+    "compose", "Compose project", "docker compose -f oci://{where}{reference} up"
+)
+PLUGIN = ArtifactKind("plugin", "Docker plugin", "docker plugin install {where}{reference}")
+ARTIFACT = ArtifactKind("artifact", "Artifact")
+SIGNATURE = ArtifactKind(
     "signature", "Signature", "cosign verify --key cosign.pub {where}@{subject}"
 )  # whose key it is, only the reader knows
-NOTATION = Kind("signature", "Notation signature", "notation verify {where}@{subject}")
-SBOM = Kind("sbom", "SBOM")
-PROVENANCE = Kind("provenance", "Provenance", "cosign download attestation {where}@{subject}")
-ATTESTATION = Kind("attestation", "Attestation", "cosign download attestation {where}@{subject}")
+NOTATION = ArtifactKind("signature", "Notation signature", "notation verify {where}@{subject}")
+SBOM = ArtifactKind("sbom", "SBOM")
+PROVENANCE = ArtifactKind(
+    "provenance", "Provenance", "cosign download attestation {where}@{subject}"
+)
+ATTESTATION = ArtifactKind(
+    "attestation", "Attestation", "cosign download attestation {where}@{subject}"
+)
 
 # BuildKit's are in the image's index, where only buildx looks for them
 _INSPECT = "docker buildx imagetools inspect {where}{reference}"
@@ -89,18 +95,18 @@ def is_told_by_layers(artifact_type: str) -> bool:
     return artifact_type in _SAY_NOTHING
 
 
-def recognise(artifact_type: str, layers: Iterable[str] = (), *, tag: str = "") -> Kind:
+def recognise(artifact_type: str, layers: Iterable[str] = (), *, tag: str = "") -> ArtifactKind:
     """Classify a manifest by its artifact type, its layers' media types, or its tag."""
     for media_type in (artifact_type, *layers):
         for start, kind in _TYPES:
             if media_type.startswith(start):
                 return kind
-    if belongs_to(tag) and (by_name := _SUFFIXES.get(tag[tag.find(".") :])):
+    if find_subject_digest(tag) and (by_name := _SUFFIXES.get(tag[tag.find(".") :])):
         return by_name
     return IMAGE if artifact_type in _IMAGES else ARTIFACT
 
 
-def refine(kind: Kind, predicate: str) -> Kind:
+def refine(kind: ArtifactKind, predicate: str) -> ArtifactKind:
     """Narrow an attestation down to SBOM, provenance or signature by its predicate."""
     if kind is ATTESTATION:
         for start, stated in _PREDICATES:
@@ -109,8 +115,8 @@ def refine(kind: Kind, predicate: str) -> Kind:
     return kind
 
 
-def command(
-    kind: Kind,
+def format_pull_command(
+    kind: ArtifactKind,
     where: str,
     *,
     tag: str = "",

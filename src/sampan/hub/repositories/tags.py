@@ -1,9 +1,9 @@
 """A repository's tags, the platforms behind each, and the layers of one image.
 
 Manifests are read from the database, where the registry keeps their bytes; image configs are
-blobs and are read by the caller through the storage (`Image.config_digest`). Attestations that
-build tools put into an index (platform unknown/unknown) are no platforms of the image: see
-`attached.py`.
+blobs and are read by the caller through the storage (`ImageDetails.config_digest`). Attestations
+that build tools put into an index (platform unknown/unknown) are no platforms of the image: see
+`attachments.py`.
 
 A page of tags is a few queries whatever it holds, and bounded in memory: anybody may push indexes
 of 4 MiB with thousands of entries. Of indexes, so much is read as fits into `PAYLOADS_BYTES`, and
@@ -21,7 +21,7 @@ from sampan.hub.db.schema import manifests, tags
 from sampan.hub.repositories import kinds
 from sampan.hub.repositories.edits import TagNotFound
 from sampan.hub.repositories.history import Layer
-from sampan.hub.tidying.retention import belongs_to
+from sampan.hub.tidying.retention import find_subject_digest
 from sampan.lib.dataclass import dataclass
 
 PAYLOADS_BYTES = 8 << 20  # of indexes for one page of tags
@@ -48,7 +48,7 @@ _OF_PLATFORMS: tuple[Column[Any], ...] = (
 
 
 @dataclass(frozen=True, slots=True)
-class Platform:
+class TagPlatform:
     """One image of a tag. `size` is compressed: config and layers."""
 
     os: str
@@ -72,8 +72,8 @@ class Tag:
     pusher: str
     pushed_ns: int
     pulled_ns: int | None
-    platforms: tuple[Platform, ...]
-    kind: kinds.Kind = kinds.IMAGE
+    platforms: tuple[TagPlatform, ...]
+    kind: kinds.ArtifactKind = kinds.IMAGE
     artifact_type: str = ""
     subject: str = ""  # the digest of the image that it belongs to
     attestations: tuple[str, ...] = ()  # digests of those in the index
@@ -86,14 +86,14 @@ class Tag:
     def fetch(self, where: str, *, short: bool = False) -> str:
         """Return the command that pulls the tag from `where`; `short` leaves out `latest`."""
         name = "" if short and self.name == "latest" and self.kind is kinds.IMAGE else self.name
-        return kinds.command(self.kind, where, tag=name, subject=self.subject)
+        return kinds.format_pull_command(self.kind, where, tag=name, subject=self.subject)
 
 
 @dataclass(frozen=True, slots=True)
-class Image:
+class ImageDetails:
     """One platform's image with its config and layers."""
 
-    platform: Platform
+    platform: TagPlatform
     config_digest: str
     layers: tuple[Layer, ...]
 
@@ -234,7 +234,7 @@ def _make_tag(row: Row[Any], read: _Read, children: Mapping[str, Row[Any]]) -> T
         platforms=_make_platforms(row, read.images, children),
         kind=kinds.IMAGE if is_image else kinds.recognise(artifact_type, read.layers, tag=row.name),
         artifact_type=artifact_type,
-        subject=row.subject_digest or belongs_to(row.name),
+        subject=row.subject_digest or find_subject_digest(row.name),
         attestations=read.attestations,
     )
 
@@ -299,7 +299,7 @@ def _make_platforms(
     row: Row[Any],
     images: Sequence[_Descriptor],
     children: Mapping[str, Row[Any]],
-) -> tuple[Platform, ...]:
+) -> tuple[TagPlatform, ...]:
     if row.media_type not in INDEXES:
         return (_make_platform(row, None),)
     return tuple(
@@ -309,9 +309,9 @@ def _make_platforms(
     )
 
 
-def _make_platform(row: Row[Any], said: Mapping[str, Any] | None) -> Platform:
+def _make_platform(row: Row[Any], said: Mapping[str, Any] | None) -> TagPlatform:
     said = said or {}
-    return Platform(
+    return TagPlatform(
         os=str(said.get("os") or row.os),
         architecture=str(said.get("architecture") or row.architecture),
         variant=str(said.get("variant") or row.variant),
@@ -333,14 +333,14 @@ def _decode(payload: bytes) -> _Manifest:
         return _Manifest()
 
 
-def get_image(connection: Connection, repository_id: int, platform: Platform) -> Image:
+def get_image(connection: Connection, repository_id: int, platform: TagPlatform) -> ImageDetails:
     row = connection.execute(
         select(manifests.c.payload).where(
             manifests.c.repository_id == repository_id, manifests.c.digest == platform.digest
         )
     ).first()
     found = _decode(row.payload) if row else _Manifest()
-    return Image(
+    return ImageDetails(
         platform,
         found.config.digest if found.config else "",
         tuple(_make_layer(each) for each in found.layers or ()),

@@ -40,7 +40,7 @@ class S3Driver:
         self._bucket = parts.netloc
         prefix = parts.path.strip("/")
         self._prefix = f"{prefix}/blobs/" if prefix else "blobs/"
-        self._client, self._transfer, self._errors = _client(endpoint, region)
+        self._client, self._transfer, self._errors = _make_client(endpoint, region)
 
     def put(self, digest: str, staged: Path) -> None:
         with self._translate_errors():
@@ -149,7 +149,7 @@ class S3Driver:
             raise StoreFailed(error) from error
 
 
-def _client(endpoint: str, region: str) -> tuple[Any, Any, tuple[type[Exception], ...]]:
+def _make_client(endpoint: str, region: str) -> tuple[Any, Any, tuple[type[Exception], ...]]:
     """Return the client, its upload settings and its error classes. boto3 is imported only here: it
     is optional, and slower to import than the rest of the hub.
     """

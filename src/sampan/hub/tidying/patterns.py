@@ -28,7 +28,7 @@ _SYNTAX = re.compile(r"\{\d*,\d*\}|\(\?[\w<>!=:]+")  # where an expression has s
 _PLAIN = re.compile(r"[\w.-]+", re.ASCII)
 
 
-class BadPattern(InvalidArgument):
+class BadTagPattern(InvalidArgument):
     def __init__(self, text: str, reason: str, *, hint: str = "") -> None:
         super().__init__(f"{text!r} {reason}", hint=hint)
 
@@ -65,7 +65,7 @@ def compile_expression(expression: str, *, given: str = "") -> "re2._Regexp[str]
     except re2.error as error:
         reason = error.args[0]
         said = reason.decode("utf-8", "replace") if isinstance(reason, bytes) else str(reason)
-        raise BadPattern(given or expression, f"isn't a regular expression: {said}") from error
+        raise BadTagPattern(given or expression, f"isn't a regular expression: {said}") from error
 
 
 @lru_cache(maxsize=1000)
@@ -89,13 +89,13 @@ def matches_any(name: str, patterns: Iterable[str]) -> bool:
 def check_pattern(text: str) -> None:
     """Refuse a pattern for tags that can't be meant. Raises BadPattern."""
     if not 1 <= len(text) <= LONGEST:
-        raise BadPattern(text, f"is no pattern: it has 1 to {LONGEST} characters")
+        raise BadTagPattern(text, f"is no pattern: it has 1 to {LONGEST} characters")
     if not text.isprintable():  # rules are shown on terminals, too
-        raise BadPattern(text, "has control characters")
+        raise BadTagPattern(text, "has control characters")
     strange = None if is_expression(text) else _STRANGE.search(_SYNTAX.sub("", text))
     if strange:
         hint = "a pattern for each, with blanks between" if strange[0] in ",;" else ""
-        raise BadPattern(text, f"fits nothing: tags have no {strange[0]!r}", hint=hint)
+        raise BadTagPattern(text, f"fits nothing: tags have no {strange[0]!r}", hint=hint)
     _compile(text)
     if is_expression(text) or not is_shell(text):
         if few := _FEW.search(text):
@@ -103,10 +103,10 @@ def check_pattern(text: str) -> None:
             reason = (
                 f"can't be meant: {few[0]} in an expression is {letter}, {letter * 2}, {letter * 3}"
             )
-            raise BadPattern(
+            raise BadTagPattern(
                 text, reason, hint=f"did you mean {text.replace(few[0], letter + '.*')}?"
             )
     elif text[0] in ".-":
-        raise BadPattern(
+        raise BadTagPattern(
             text, f"fits nothing: no tag begins with {text[0]!r}", hint=f"did you mean *{text}?"
         )

@@ -19,7 +19,7 @@ PATTERNS_MOST = 20
 _BELONGS = re.compile(r"(sha256|sha512)-([0-9a-f]{64,128})(\..*)?")
 
 
-class BadRule(InvalidArgument):
+class BadTagRule(InvalidArgument):
     """A retention rule or a list of patterns is invalid."""
 
 
@@ -44,7 +44,7 @@ class Known:
 
 
 @dataclass(frozen=True, slots=True)
-class Decision:
+class TagDecision:
     """A tag with the reason why it is kept; `kept_by` is "" if it is removed."""
 
     tag: Known
@@ -55,9 +55,9 @@ def check(rule: Retention) -> Retention:
     """Return the rule if it is valid. Raises BadRule, BadPattern."""
     numbers = (rule.newest, rule.younger_days, rule.pulled_days)
     if all(each is None for each in numbers):
-        raise BadRule("say how many tags stay, or for how long: else all would go")
+        raise BadTagRule("say how many tags stay, or for how long: else all would go")
     if any(each is not None and not 0 < each <= NUMBER_MOST for each in numbers):
-        raise BadRule(f"numbers are from 1 to {NUMBER_MOST}")
+        raise BadTagRule(f"numbers are from 1 to {NUMBER_MOST}")
     check_patterns((*rule.keep, *rule.only))
     return rule
 
@@ -65,12 +65,12 @@ def check(rule: Retention) -> Retention:
 def check_patterns(texts: Sequence[str]) -> None:
     """Raises BadRule, BadPattern."""
     if len(texts) > PATTERNS_MOST:
-        raise BadRule(f"there are at most {PATTERNS_MOST} patterns")
+        raise BadTagRule(f"there are at most {PATTERNS_MOST} patterns")
     for each in texts:
         check_pattern(each)
 
 
-def belongs_to(name: str) -> str:
+def find_subject_digest(name: str) -> str:
     """Return the digest of the image that a tag like `sha256-....sig` is attached to, else ""."""
     found = _BELONGS.fullmatch(name)
     return f"{found[1]}:{found[2]}" if found else ""
@@ -84,7 +84,7 @@ def decide(
     immutable: Sequence[str] = (),
     contained: Mapping[str, Collection[str]] | None = None,
     present: Collection[str] = (),
-) -> list[Decision]:
+) -> list[TagDecision]:
     """Decide for each tag, newest first, whether the rule keeps it.
 
     `contained` has the images of each index; `present` are all images in the repository, tagged or
@@ -92,7 +92,7 @@ def decide(
     """
     inside = contained or {}
     ordered = sorted(tags, key=lambda each: (-each.pushed_ns, each.name))
-    images = [each for each in ordered if not belongs_to(each.name)]
+    images = [each for each in ordered if not find_subject_digest(each.name)]
     mine = [each for each in images if not rule.only or matches_any(each.name, rule.only)]
     meant = {each.name for each in mine}
     newest = {each.name for each in mine[: rule.newest or 0]}
@@ -107,10 +107,10 @@ def decide(
     for each in images:
         (needed if kept[each.name] else going).update({each.digest, *inside.get(each.digest, ())})
     for each in ordered:
-        if image := belongs_to(each.name):
+        if image := find_subject_digest(each.name):
             stays = image in needed or (image in present and image not in going)
             kept[each.name] = "belongs to an image that stays" if stays else ""
-    return [Decision(each, kept[each.name]) for each in ordered]
+    return [TagDecision(each, kept[each.name]) for each in ordered]
 
 
 def _find_reason(

@@ -15,9 +15,9 @@ from sqlalchemy import Connection, insert, select, update
 
 from sampan.errors import Denied
 from sampan.hub.accounts.names import OFFICIAL
-from sampan.hub.accounts.permissions import Level, level_of
-from sampan.hub.accounts.standing import standing
-from sampan.hub.accounts.users import Caller
+from sampan.hub.accounts.permissions import Level, find_level
+from sampan.hub.accounts.repository_access import read_standing
+from sampan.hub.accounts.users import Principal
 from sampan.hub.audit.entries import note, note_repository
 from sampan.hub.db.schema import ORGANISATION, namespaces, repositories, tags
 from sampan.hub.tidying.patterns import matches_any
@@ -36,10 +36,10 @@ class TagImmutable(Denied):
         super().__init__(f"the tag {tag} is immutable in this repository: push under another one")
 
 
-def check_governs(connection: Connection, caller: Caller, namespace: str) -> None:
+def check_governs(connection: Connection, caller: Principal, namespace: str) -> None:
     """Raise NotGoverning unless the caller owns the account or organisation."""
-    _, facts = standing(connection, caller, namespace, "-")  # no repository is called so
-    if level_of(facts)[0] < Level.OWNER:
+    _, facts = read_standing(connection, caller, namespace, "-")  # no repository is called so
+    if find_level(facts)[0] < Level.OWNER:
         raise NotGoverning(namespace)
 
 
@@ -51,7 +51,7 @@ def parse_retention(stored: str | None) -> Retention | None:
     return msgspec.json.decode(stored, type=Retention) if stored else None
 
 
-def immutable_of(connection: Connection, repository_id: int) -> tuple[str, ...]:
+def read_immutable(connection: Connection, repository_id: int) -> tuple[str, ...]:
     mine = repositories.c.id == repository_id
     return parse_immutable(
         connection.execute(select(repositories.c.immutable_tags).where(mine)).scalar_one_or_none()
@@ -86,13 +86,13 @@ def check_move(connection: Connection, repository_id: int, name: str, digest: st
 
 def check_removal(connection: Connection, repository_id: int, names: Sequence[str]) -> None:
     """Raise TagImmutable if one of the tags is immutable."""
-    patterns = immutable_of(connection, repository_id)
+    patterns = read_immutable(connection, repository_id)
     for name in names:
         if matches_any(name, patterns):
             raise TagImmutable(name)
 
 
-def retention_of(connection: Connection, repository_id: int) -> Retention | None:
+def read_retention(connection: Connection, repository_id: int) -> Retention | None:
     """Return the repository's own rule, not its namespace's."""
     mine = repositories.c.id == repository_id
     return parse_retention(
@@ -100,7 +100,7 @@ def retention_of(connection: Connection, repository_id: int) -> Retention | None
     )
 
 
-def namespace_retention(connection: Connection, name: str) -> Retention | None:
+def read_namespace_retention(connection: Connection, name: str) -> Retention | None:
     mine = namespaces.c.name == name
     return parse_retention(
         connection.execute(select(namespaces.c.retention).where(mine)).scalar_one_or_none()

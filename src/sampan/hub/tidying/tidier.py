@@ -9,12 +9,12 @@ from functools import partial
 
 from sqlalchemy import Connection, select
 
-from sampan.hub.accounts.plans import Plan, quota_of
+from sampan.hub.accounts.quota_settings import DefaultQuotas, find_quota
 from sampan.hub.db import schema
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import MANIFEST, manifest_references, namespaces, repositories, tags
 from sampan.hub.tidying import rules
-from sampan.hub.tidying.retention import Decision, Known, Retention, belongs_to, decide
+from sampan.hub.tidying.retention import Known, Retention, TagDecision, decide, find_subject_digest
 from sampan.hub.v2 import manifests
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
@@ -56,7 +56,7 @@ def find_ruled(connection: Connection, path: str = "") -> list[Ruled]:
     return found
 
 
-def preview(connection: Connection, repository_id: int, rule: Retention) -> list[Decision]:
+def preview(connection: Connection, repository_id: int, rule: Retention) -> list[TagDecision]:
     """Return the rule's decision for each tag of the repository, without removing any."""
     mine = tags.c.repository_id == repository_id
     columns = (tags.c.name, tags.c.digest, tags.c.pushed_ns, tags.c.pulled_ns)
@@ -68,9 +68,9 @@ def preview(connection: Connection, repository_id: int, rule: Retention) -> list
     )
     for index, image in connection.execute(held):
         inside.setdefault(index, set()).add(image)
-    immutable = rules.immutable_of(connection, repository_id)
+    immutable = rules.read_immutable(connection, repository_id)
     present: set[str] = set()
-    if any(belongs_to(each.name) for each in known):
+    if any(find_subject_digest(each.name) for each in known):
         there = select(schema.manifests.c.digest).where(
             schema.manifests.c.repository_id == repository_id
         )
@@ -82,7 +82,7 @@ def preview(connection: Connection, repository_id: int, rule: Retention) -> list
 
 def preview_namespace(
     connection: Connection, name: str, rule: Retention
-) -> dict[str, list[Decision]]:
+) -> dict[str, list[TagDecision]]:
     """Preview a rule for the namespace's first repositories without a rule of their own."""
     mine = select(repositories.c.id, repositories.c.name).join(
         namespaces, namespaces.c.id == repositories.c.namespace_id
@@ -97,7 +97,7 @@ def preview_namespace(
 class Tidier:
     """Removes tags by rule. Blocks."""
 
-    def __init__(self, database: Database, plan: Plan) -> None:
+    def __init__(self, database: HubDatabase, plan: DefaultQuotas) -> None:
         self._database = database
         self._plan = plan
 
@@ -117,7 +117,7 @@ class Tidier:
         going = [
             each.tag.name for each in preview(connection, ruled.id, ruled.rule) if not each.kept_by
         ]
-        has_quota = quota_of(connection, ruled.path.partition("/")[0], self._plan) is not None
+        has_quota = find_quota(connection, ruled.path.partition("/")[0], self._plan) is not None
         for name in going:
             manifests.remove_tag(connection, ruled.id, name, releases_now=has_quota)
         return going

@@ -18,7 +18,7 @@ Action = Literal["pull", "push", "delete"]
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class RegistryCaller:
     """The caller; `name` is None for anonymous, and `is_admin` marks an administrator of the
     hub.
     """
@@ -38,11 +38,13 @@ class Challenged(Unauthenticated):
 class Access(Protocol):
     """Checks rights, on the event loop and before the request's body is read."""
 
-    async def authenticate(self, request: web.Request) -> Identity:
+    async def authenticate(self, request: web.Request) -> RegistryCaller:
         """Return the caller of `GET /v2/`. Raises Challenged without good credentials."""
         ...
 
-    async def require(self, request: web.Request, repository: str, action: Action) -> Identity:
+    async def require(
+        self, request: web.Request, repository: str, action: Action
+    ) -> RegistryCaller:
         """Return the caller if they may do the action. Raises Challenged, Denied, NotFound."""
         ...
 
@@ -54,11 +56,13 @@ class Access(Protocol):
 class AllowAll:
     """A hub without accounts: everybody may do everything."""
 
-    async def authenticate(self, request: web.Request) -> Identity:
-        return Identity()
+    async def authenticate(self, request: web.Request) -> RegistryCaller:
+        return RegistryCaller()
 
-    async def require(self, request: web.Request, repository: str, action: Action) -> Identity:
-        return Identity()
+    async def require(
+        self, request: web.Request, repository: str, action: Action
+    ) -> RegistryCaller:
+        return RegistryCaller()
 
     async def may_list(self, request: web.Request, repositories: Sequence[str]) -> frozenset[str]:
         return frozenset(repositories)

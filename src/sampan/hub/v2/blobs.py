@@ -20,8 +20,8 @@ from pathlib import Path
 from sqlalchemy import Connection, delete, exists, select, update
 
 from sampan.errors import Unavailable
-from sampan.hub.accounts.plans import StorageFull
-from sampan.hub.db.engine import Database
+from sampan.hub.accounts.quota_settings import StorageFull
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.locks import SweepLock
 from sampan.hub.db.schema import (
     ARRIVING,
@@ -46,7 +46,7 @@ Check = Callable[[Connection], None]  # at the end of a transaction; raises to u
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Commit:
+class VerifiedUpload:
     """A checked upload that is to become a blob; `upload` is "" if it has no row."""
 
     repository: str
@@ -72,7 +72,7 @@ class Blobs:
     def __init__(
         self,
         *,
-        database: Database,
+        database: HubDatabase,
         storage: StorageDriver,
         sweep: SweepLock,
         workers: Workers,
@@ -113,7 +113,7 @@ class Blobs:
             raise BlobUnknown(digest)
         return found.size
 
-    async def commit(self, wanted: Commit, staged: Path, check: Check) -> None:
+    async def commit(self, wanted: VerifiedUpload, staged: Path, check: Check) -> None:
         """Store a checked file as a blob of the repository; the file is gone afterwards.
 
         Raises NameUnknown if the repository was removed meanwhile, and whatever `check` raises.
@@ -130,7 +130,7 @@ class Blobs:
             if not self._committing[wanted.digest]:
                 del self._committing[wanted.digest]
 
-    async def _commit(self, wanted: Commit, staged: Path, check: Check) -> None:
+    async def _commit(self, wanted: VerifiedUpload, staged: Path, check: Check) -> None:
         digest = wanted.digest
         state = await self._database.write(lambda connection: _claim(connection, wanted))
         if state == DELETING:
@@ -212,12 +212,12 @@ class Blobs:
             pass
 
 
-def _claim(connection: Connection, wanted: Commit) -> str:
+def _claim(connection: Connection, wanted: VerifiedUpload) -> str:
     """Insert or touch the blob's row and return its state. Raises NameUnknown."""
     _check_there(connection, wanted)
     digest, size, now = wanted.digest, wanted.size, time.time_ns()
     connection.execute(
-        repositories.insert_or_ignore(connection)(blobs)
+        repositories.get_dialect_insert(connection)(blobs)
         .values(digest=digest, size=size, state=ARRIVING, created_ns=now, touched_ns=now)
         .on_conflict_do_nothing()
     )
@@ -230,7 +230,7 @@ def _claim(connection: Connection, wanted: Commit) -> str:
     return str(row.state)
 
 
-def _publish(connection: Connection, wanted: Commit) -> bool:
+def _publish(connection: Connection, wanted: VerifiedUpload) -> bool:
     """Make the blob live and link it; return False if gc has begun to remove it."""
     _check_there(connection, wanted)
     changed = connection.execute(
@@ -246,7 +246,7 @@ def _publish(connection: Connection, wanted: Commit) -> bool:
     return True
 
 
-def _check_there(connection: Connection, wanted: Commit) -> None:
+def _check_there(connection: Connection, wanted: VerifiedUpload) -> None:
     """Raise NameUnknown if the repository was removed meanwhile."""
     row = repository_rows.c.id == wanted.repository_id
     if connection.execute(select(repository_rows.c.id).where(row)).first() is None:

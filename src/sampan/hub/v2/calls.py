@@ -2,30 +2,30 @@
 
 from aiohttp import web
 
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.storage.driver import StorageDriver
-from sampan.hub.v2.access import Access, Action, Identity
+from sampan.hub.v2.access import Access, Action, RegistryCaller
 from sampan.hub.v2.blobs import Blobs
-from sampan.hub.v2.names import Target
+from sampan.hub.v2.disk_reserve import DiskRoom
+from sampan.hub.v2.names import RequestTarget
 from sampan.hub.v2.pulls import PullCounts
 from sampan.hub.v2.quotas import Quotas
-from sampan.hub.v2.room import DiskRoom
 from sampan.hub.v2.serving import BlobSender
-from sampan.hub.v2.uploads import Uploads
+from sampan.hub.v2.uploads import BlobUploads
 from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import Workers
 
 
 @dataclass(frozen=True, slots=True)
-class Parts:
+class RegistryParts:
     """The parts that the registry's endpoints use; made once, by the hub's wiring."""
 
     access: Access
-    database: Database
+    database: HubDatabase
     storage: StorageDriver
     workers: Workers
     blobs: Blobs
-    uploads: Uploads
+    uploads: BlobUploads
     sender: BlobSender
     pulls: PullCounts
     quotas: Quotas
@@ -35,14 +35,14 @@ class Parts:
 
 
 @dataclass(frozen=True, slots=True)
-class Call:
+class RegistryCall:
     """One request. Endpoints call `require` before they look at the repository."""
 
     request: web.Request
-    target: Target
-    parts: Parts
+    target: RequestTarget
+    parts: RegistryParts
 
-    async def require(self, action: Action) -> Identity:
+    async def require(self, action: Action) -> RegistryCaller:
         access = self.parts.access
         return await access.require(self.request, self.target.repository, action)
 

@@ -10,19 +10,19 @@ from sqlalchemy import Connection
 from sampan.hub.storage.driver import BlobMissing
 from sampan.hub.v2 import documents, manifests, repositories
 from sampan.hub.v2.blobs import RENEW_SHARE
-from sampan.hub.v2.calls import Call
-from sampan.hub.v2.documents import PAYLOAD_MOST, Facts, PlatformFacts
+from sampan.hub.v2.calls import RegistryCall
+from sampan.hub.v2.documents import PAYLOAD_MOST, ManifestFacts, PlatformFacts
 from sampan.hub.v2.errors import API_VERSION, DigestInvalid, ManifestTooLarge
-from sampan.hub.v2.manifests import Pushed, Stored
-from sampan.hub.v2.names import algorithm_of, check_digest, check_tag, digest_of, is_digest
-from sampan.hub.v2.serving import is_known, not_modified
+from sampan.hub.v2.manifests import PushedManifest, Stored
+from sampan.hub.v2.names import check_digest, check_tag, compute_digest, get_algorithm, is_digest
+from sampan.hub.v2.serving import answer_not_modified, is_known
 from sampan.oci import mediatypes
 
 CONFIG_MOST = 4 << 20
 TAGS_MOST = 32  # in one request by digest
 
 
-async def read_blob(call: Call) -> web.StreamResponse:
+async def read_blob(call: RegistryCall) -> web.StreamResponse:
     await call.require("pull")
     digest = check_digest(call.target.item)
     if call.request.method == "HEAD":  # what pushers ask before they leave a blob out
@@ -32,19 +32,19 @@ async def read_blob(call: Call) -> web.StreamResponse:
     return await call.parts.sender.send(call.request, digest, size)
 
 
-async def delete_blob(call: Call) -> web.StreamResponse:
+async def delete_blob(call: RegistryCall) -> web.StreamResponse:
     await call.require("delete")
     digest = check_digest(call.target.item)
     await call.parts.blobs.unlink(call.target.repository, digest)
     return web.Response(status=202, headers={**API_VERSION, "Docker-Content-Digest": digest})
 
 
-def _read_reference(call: Call) -> str:
+def _read_reference(call: RegistryCall) -> str:
     item = call.target.item
     return check_digest(item) if is_digest(item) else check_tag(item)
 
 
-async def read_manifest(call: Call) -> web.StreamResponse:
+async def read_manifest(call: RegistryCall) -> web.StreamResponse:
     await call.require("pull")
     reference = _read_reference(call)
     found = await call.parts.database.read(
@@ -55,7 +55,7 @@ async def read_manifest(call: Call) -> web.StreamResponse:
     else:
         call.parts.pulls.count(found.repository_id, reference)
     if is_known(call.request, found.digest):
-        return not_modified(found.digest)
+        return answer_not_modified(found.digest)
     headers = {
         **API_VERSION,
         "Content-Type": found.media_type,
@@ -65,7 +65,7 @@ async def read_manifest(call: Call) -> web.StreamResponse:
     return web.Response(body=found.payload, headers=headers)
 
 
-async def _renew(call: Call, found: Stored) -> None:
+async def _renew(call: RegistryCall, found: Stored) -> None:
     """Renew a manifest's lease: a client that asks by HEAD may rely on it for a while."""
     lease_ns = call.parts.lease_s * 1_000_000_000
     if not found.is_released and found.touched_ns < time.time_ns() - lease_ns // RENEW_SHARE:
@@ -74,18 +74,18 @@ async def _renew(call: Call, found: Stored) -> None:
         )
 
 
-async def put_manifest(call: Call) -> web.StreamResponse:
+async def put_manifest(call: RegistryCall) -> web.StreamResponse:
     identity = await call.require("push")
     reference = _read_reference(call)
     payload = await _read_body(call.request)
     call.parts.room.check(len(payload))  # it goes into the database
-    digest = digest_of(payload, algorithm_of(reference) if is_digest(reference) else "sha256")
+    digest = compute_digest(payload, get_algorithm(reference) if is_digest(reference) else "sha256")
     if is_digest(reference) and digest != reference:
         raise DigestInvalid(reference, f"content has the digest {digest}")
     tags = _read_tags(call, reference)
     facts = documents.read(payload, call.request.headers.get("Content-Type", ""))
     platform = await _read_platform(call, facts)
-    pushed = Pushed(digest, payload, facts, platform, identity.name)
+    pushed = PushedManifest(digest, payload, facts, platform, identity.name)
 
     def keep(connection: Connection) -> None:
         repository_id = repositories.ensure(
@@ -106,7 +106,7 @@ async def put_manifest(call: Call) -> web.StreamResponse:
     return response
 
 
-def _read_tags(call: Call, reference: str) -> list[str]:
+def _read_tags(call: RegistryCall, reference: str) -> list[str]:
     if not is_digest(reference):
         return [reference]
     given = [check_tag(tag) for tag in call.request.query.getall("tag", [])]
@@ -125,7 +125,7 @@ async def _read_body(request: web.Request) -> bytes:
     return bytes(payload)
 
 
-async def _read_platform(call: Call, facts: Facts) -> PlatformFacts:
+async def _read_platform(call: RegistryCall, facts: ManifestFacts) -> PlatformFacts:
     """Read the platform from the image's config; empty for artifacts and missing configs."""
     digest = facts.config
     if digest is None or facts.config_media_type not in mediatypes.CONFIGS:
@@ -142,12 +142,12 @@ async def _read_platform(call: Call, facts: Facts) -> PlatformFacts:
     return documents.read_platform(config)
 
 
-def _read_all(call: Call, digest: str, size: int) -> bytes:
+def _read_all(call: RegistryCall, digest: str, size: int) -> bytes:
     with call.parts.storage.open(digest, 0, size) as stream:
         return stream.read(size)
 
 
-async def delete_manifest(call: Call) -> web.StreamResponse:
+async def delete_manifest(call: RegistryCall) -> web.StreamResponse:
     await call.require("delete")
     reference = _read_reference(call)
     short = call.parts.room.is_short()
@@ -162,7 +162,7 @@ async def delete_manifest(call: Call) -> web.StreamResponse:
     return web.Response(status=202, headers=API_VERSION)
 
 
-async def list_referrers(call: Call) -> web.StreamResponse:
+async def list_referrers(call: RegistryCall) -> web.StreamResponse:
     await call.require("pull")
     digest = check_digest(call.target.item)
     wanted = call.query("artifactType")
@@ -180,7 +180,7 @@ async def list_referrers(call: Call) -> web.StreamResponse:
         }
         if each.artifact_type:
             entry["artifactType"] = each.artifact_type
-        if annotations := documents.annotations_of(each.payload):
+        if annotations := documents.read_annotations(each.payload):
             entry["annotations"] = annotations
         entries.append(entry)
     index = {"schemaVersion": 2, "mediaType": mediatypes.OCI_INDEX, "manifests": entries}

@@ -19,7 +19,7 @@ REFERENCES_MOST = 5000
 SIZE_MOST = 1 << 50  # of a part: sums of them fit into the database's integers
 
 
-class Part(msgspec.Struct, frozen=True, kw_only=True):
+class ManifestDescriptor(msgspec.Struct, frozen=True, kw_only=True):
     """A descriptor; digests of either algorithm."""
 
     digest: str
@@ -38,10 +38,10 @@ class _Document(msgspec.Struct, frozen=True, kw_only=True):
     schemaVersion: int = 2
     mediaType: str | None = None
     artifactType: str | None = None
-    config: Part | None = None
-    layers: list[Part] | None = None
-    manifests: list[Part] | None = None
-    subject: Part | None = None
+    config: ManifestDescriptor | None = None
+    layers: list[ManifestDescriptor] | None = None
+    manifests: list[ManifestDescriptor] | None = None
+    subject: ManifestDescriptor | None = None
     annotations: dict[str, str] | None = None
     fsLayers: Any = None  # only schema 1 has it
 
@@ -53,7 +53,7 @@ class _Config(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class ManifestFacts:
     """The facts of a manifest. Its `blobs` and `manifests` must exist; its subject may come
     later.
     """
@@ -75,7 +75,7 @@ class PlatformFacts:
     variant: str = ""
 
 
-def read(payload: bytes, content_type: str) -> Facts:
+def read(payload: bytes, content_type: str) -> ManifestFacts:
     """Check a pushed manifest and return its facts. Raises ManifestInvalid."""
     try:
         document = msgspec.json.decode(payload, type=_Document)
@@ -90,7 +90,7 @@ def read(payload: bytes, content_type: str) -> Facts:
     needed = [part.digest for part in layers if not part.urls]  # with URLs: kept elsewhere
     if config is not None:
         needed.append(config.digest)
-    return Facts(
+    return ManifestFacts(
         media_type=media_type,
         artifact_type=document.artifactType or (config.mediaType if config else ""),
         blobs=tuple(dict.fromkeys(needed)),
@@ -133,6 +133,6 @@ def read_platform(config: bytes) -> PlatformFacts:
     return PlatformFacts(found.os[:64], found.architecture[:64], found.variant[:64])
 
 
-def annotations_of(payload: bytes) -> dict[str, str]:
+def read_annotations(payload: bytes) -> dict[str, str]:
     """Return the annotations of a manifest that was accepted before."""
     return msgspec.json.decode(payload, type=_Document).annotations or {}

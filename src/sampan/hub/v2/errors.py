@@ -174,7 +174,7 @@ _KINDS: tuple[tuple[type[SampanError], int, str], ...] = (
 )
 
 
-def error_response(error: SampanError) -> web.Response:
+def make_error_response(error: SampanError) -> web.Response:
     """Make the protocol's answer for an error."""
     status, code = _find_status(error)
     headers = dict(API_VERSION)
@@ -211,7 +211,7 @@ def _find_status(error: SampanError) -> tuple[int, str]:
     return 500, "UNKNOWN"
 
 
-def expected(error: Exception, *, what: str) -> SampanError:
+def convert_error(error: Exception, *, what: str) -> SampanError:
     """Convert any exception into a SampanError; log unforeseen ones with their traceback."""
     if isinstance(error, SampanError):
         return error

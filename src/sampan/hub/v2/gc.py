@@ -46,7 +46,7 @@ from sqlalchemy import (
     update,
 )
 
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.locks import SweepLock
 from sampan.hub.db.schema import (
     ARRIVING,
@@ -60,7 +60,7 @@ from sampan.hub.db.schema import (
 )
 from sampan.hub.storage.driver import StorageDriver, StoredBlob
 from sampan.hub.v2.releases import is_referenced, is_unkept
-from sampan.hub.v2.repositories import insert_or_ignore
+from sampan.hub.v2.repositories import get_dialect_insert
 from sampan.lib.dataclass import asdict, dataclass
 from sampan.lib.log import fields
 
@@ -73,7 +73,7 @@ _SECOND_NS = 1_000_000_000
 
 
 @dataclass(slots=True)
-class Collected:
+class GarbageCounts:
     """Counts of what a collection removed, or would remove."""
 
     uploads: int = 0
@@ -92,13 +92,13 @@ class Ages:
     upload_s: int
 
 
-class Collector:
+class GarbageCollector:
     """Collects garbage. Collections may overlap: each step's SQL states what it may take."""
 
     def __init__(
         self,
         *,
-        database: Database,
+        database: HubDatabase,
         storage: StorageDriver,
         staging: Path,
         sweep: SweepLock,
@@ -117,8 +117,8 @@ class Collector:
         """End a collection under way after its current batch: the next one goes on."""
         self._stopping.set()
 
-    def collect(self) -> Collected:
-        found = Collected()
+    def collect(self) -> GarbageCounts:
+        found = GarbageCounts()
         self._finish_removals()
         found.uploads = self._expire_uploads()
         cut = self._compute_cut(self._ages.lease_s)
@@ -133,12 +133,12 @@ class Collector:
         log.info(fields("garbage collected", **asdict(found)))
         return found
 
-    def relieve(self) -> Collected:
+    def relieve(self) -> GarbageCounts:
         """Remove only released content, after a minute: running pushes rely on none of it."""
         cut = self._compute_cut(HURRIED_S)
         released = manifests.c.is_released & (manifests.c.touched_ns < cut) & is_unkept()
         unneeded = repository_blobs.c.is_released & _is_unneeded(cut)
-        found = Collected()
+        found = GarbageCounts()
         found.manifests = self._repeat(partial(_drop, table=manifests, unneeded=released))
         found.links = self._repeat(partial(_drop, table=repository_blobs, unneeded=unneeded))
         found.blobs, found.size_bytes = self._sweep_blobs(_is_unlinked(cut))
@@ -146,17 +146,17 @@ class Collector:
             log.info(fields("room made on a short disk", **asdict(found)))
         return found
 
-    def preview(self) -> Collected:
+    def preview(self) -> GarbageCounts:
         """Count what `collect` would remove now, without what its own removals would set free."""
         lease = self._compute_cut(self._ages.lease_s)
 
-        def run(connection: Connection) -> Collected:
+        def run(connection: Connection) -> GarbageCounts:
             size = func.coalesce(func.sum(blobs.c.size), 0)
             gone = select(func.count(), size).where(_is_garbage(lease))
             blob_count, size_bytes = connection.execute(gone).one()
             unkept = select(func.count()).select_from(manifests).where(self._is_unkept())
             unneeded = select(func.count()).where(_is_unneeded(lease))
-            return Collected(
+            return GarbageCounts(
                 manifests=connection.execute(unkept).scalar_one(),
                 links=connection.execute(unneeded).scalar_one(),
                 blobs=blob_count,
@@ -318,7 +318,7 @@ def _list_known(connection: Connection, batch: list[StoredBlob]) -> set[str]:
 
 
 def _condemn(connection: Connection, strays: list[StoredBlob]) -> None:
-    make = insert_or_ignore(connection)
+    make = get_dialect_insert(connection)
     for stray in strays:
         connection.execute(
             make(blobs)

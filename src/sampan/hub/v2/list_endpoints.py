@@ -13,7 +13,7 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.hub.v2 import manifests, repositories
-from sampan.hub.v2.calls import Call
+from sampan.hub.v2.calls import RegistryCall
 from sampan.hub.v2.errors import API_VERSION, PageNumberInvalid
 
 CATALOG_PAGE = 100
@@ -21,12 +21,12 @@ CATALOG_PAGE_MOST = 1000
 _LONGEST_NUMBER = 9
 
 
-async def base(call: Call) -> web.StreamResponse:
+async def answer_base(call: RegistryCall) -> web.StreamResponse:
     await call.parts.access.authenticate(call.request)
     return _answer_json({}, {})
 
 
-async def list_tags(call: Call) -> web.StreamResponse:
+async def list_tags(call: RegistryCall) -> web.StreamResponse:
     await call.require("pull")
     most = _read_page_size(call)
     found = await call.parts.database.read(
@@ -41,7 +41,7 @@ async def list_tags(call: Call) -> web.StreamResponse:
     return _answer_json({"name": call.target.name, "tags": page}, headers)
 
 
-async def list_catalog(call: Call) -> web.StreamResponse:
+async def list_catalog(call: RegistryCall) -> web.StreamResponse:
     asked = _read_page_size(call)
     most = min(CATALOG_PAGE if asked is None else asked, CATALOG_PAGE_MOST)
     visible: list[str] = []
@@ -58,7 +58,7 @@ async def list_catalog(call: Call) -> web.StreamResponse:
 
 
 def _read_catalog(connection: Connection, after: str) -> Sequence[str]:
-    query = repositories.path_of()
+    query = repositories.select_paths()
     path = query.selected_columns.path
     if after:
         query = query.where(path > after)
@@ -66,7 +66,7 @@ def _read_catalog(connection: Connection, after: str) -> Sequence[str]:
     return [row.path for row in rows]
 
 
-def _read_page_size(call: Call) -> int | None:
+def _read_page_size(call: RegistryCall) -> int | None:
     """Return the query's `n`, or None without one. Raises PageNumberInvalid."""
     if "n" not in call.request.query:
         return None

@@ -22,10 +22,10 @@ from sampan.hub.db.schema import (
 )
 from sampan.hub.tidying.rules import check_move, check_removal
 from sampan.hub.v2 import releases
-from sampan.hub.v2.documents import Facts, PlatformFacts
+from sampan.hub.v2.documents import ManifestFacts, PlatformFacts
 from sampan.hub.v2.errors import ManifestBlobUnknown, ManifestUnknown
 from sampan.hub.v2.names import is_digest
-from sampan.hub.v2.repositories import find_id, get_id, insert_or_ignore, touch_link
+from sampan.hub.v2.repositories import find_id, get_dialect_insert, get_id, touch_link
 from sampan.lib.dataclass import dataclass
 
 # of a page of referrers: their annotations are in the answer, so all of them are read
@@ -46,12 +46,12 @@ class Stored:
 
 
 @dataclass(frozen=True, slots=True)
-class Pushed:
+class PushedManifest:
     """A manifest to store, with the facts that were read from it."""
 
     digest: str
     payload: bytes
-    facts: Facts
+    facts: ManifestFacts
     platform: PlatformFacts
     pusher: str | None
 
@@ -90,7 +90,9 @@ def touch(connection: Connection, repository_id: int, digest: str) -> bool:
     )
 
 
-def put(connection: Connection, repository_id: int, pushed: Pushed, names: Iterable[str]) -> bool:
+def put(
+    connection: Connection, repository_id: int, pushed: PushedManifest, names: Iterable[str]
+) -> bool:
     """Store a manifest and move the tags `names` to it; return whether it adds to the used storage.
 
     Raises ManifestBlobUnknown, naming each missing part, and TagImmutable.
@@ -116,7 +118,7 @@ def put(connection: Connection, repository_id: int, pushed: Pushed, names: Itera
     return adds
 
 
-def _insert(connection: Connection, repository_id: int, pushed: Pushed, now: int) -> None:
+def _insert(connection: Connection, repository_id: int, pushed: PushedManifest, now: int) -> None:
     facts, platform = pushed.facts, pushed.platform
     connection.execute(
         insert(manifests).values(
@@ -152,12 +154,12 @@ def _insert(connection: Connection, repository_id: int, pushed: Pushed, now: int
 
 
 def _move_tag(
-    connection: Connection, repository_id: int, name: str, pushed: Pushed, now: int
+    connection: Connection, repository_id: int, name: str, pushed: PushedManifest, now: int
 ) -> None:
     check_move(connection, repository_id, name, pushed.digest)
     values = {"digest": pushed.digest, "pusher": pushed.pusher, "pushed_ns": now}
     connection.execute(
-        insert_or_ignore(connection)(tags)
+        get_dialect_insert(connection)(tags)
         .values(repository_id=repository_id, name=name, **values)
         .on_conflict_do_update(index_elements=["repository_id", "name"], set_=values)
     )
@@ -188,12 +190,12 @@ def remove(
         gone = remove_tag(connection, repository_id, reference, releases_now=releases_now)
     else:
         mine = (tags.c.repository_id == repository_id) & (tags.c.digest == reference)
-        named = tags.c.repository_id == repository_id, leads_to(repository_id, reference)
+        named = tags.c.repository_id == repository_id, match_tags_of_image(repository_id, reference)
         names = connection.execute(select(tags.c.name).where(*named)).scalars().all()
         check_removal(connection, repository_id, names)
         connection.execute(delete(tags).where(mine))
         if releases_now:
-            releases.let_go(connection, repository_id, [reference])
+            releases.release_manifests(connection, repository_id, [reference])
         gone = (
             connection.execute(
                 delete(manifests).where(
@@ -208,7 +210,7 @@ def remove(
         note_repository(connection, repository_id, "repo.manifest.delete", digest=reference)
 
 
-def leads_to(repository_id: int, digest: str) -> ColumnElement[bool]:
+def match_tags_of_image(repository_id: int, digest: str) -> ColumnElement[bool]:
     """Return a condition on `tags`: the tag is the image's, or that of an index with it."""
     indexes = select(manifest_references.c.manifest_digest).where(
         manifest_references.c.repository_id == repository_id,

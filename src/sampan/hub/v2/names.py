@@ -30,7 +30,7 @@ _DIGEST_LENGTHS = {"sha256": 64, "sha512": 128}
 _HEX = re.compile(r"[0-9a-f]+")
 
 
-class Resource(StrEnum):
+class RegistryResource(StrEnum):
     BASE = "base"
     CATALOG = "catalog"
     BLOB = "blob"
@@ -42,34 +42,34 @@ class Resource(StrEnum):
 
 
 _ENDINGS = (
-    ("/blobs/uploads", Resource.UPLOAD),
-    ("/blobs", Resource.BLOB),
-    ("/manifests", Resource.MANIFEST),
-    ("/referrers", Resource.REFERRERS),
+    ("/blobs/uploads", RegistryResource.UPLOAD),
+    ("/blobs", RegistryResource.BLOB),
+    ("/manifests", RegistryResource.MANIFEST),
+    ("/referrers", RegistryResource.REFERRERS),
 )
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class RequestTarget:
     """The resource that a path names. `name` is as the client wrote it, `repository` canonical."""
 
-    resource: Resource
+    resource: RegistryResource
     name: str = ""
     item: str = ""  # digest, tag or upload id
 
     @property
     def repository(self) -> str:
-        return canonical(self.name)
+        return canonicalize(self.name)
 
 
-def canonical(name: str) -> str:
+def canonicalize(name: str) -> str:
     """Return a repository's full name: `busybox` becomes `library/busybox`."""
     return name if "/" in name else f"{OFFICIAL}/{name}"
 
 
 def split(repository: str) -> tuple[str, str]:
     """Split a repository's name into its namespace and the rest."""
-    namespace, _, name = canonical(repository).partition("/")
+    namespace, _, name = canonicalize(repository).partition("/")
     return namespace, name
 
 
@@ -101,41 +101,41 @@ def check_digest(text: str) -> str:
     return text
 
 
-def algorithm_of(digest: str) -> str:
+def get_algorithm(digest: str) -> str:
     return digest.partition(":")[0]
 
 
-def hasher(algorithm: str) -> "_Hash":
+def make_hasher(algorithm: str) -> "_Hash":
     """Raises DigestInvalid for an algorithm that isn't served."""
     if algorithm not in _DIGEST_LENGTHS:
         raise DigestInvalid(algorithm, "unsupported digest algorithm")
     return hashlib.sha256() if algorithm == "sha256" else hashlib.sha512()
 
 
-def digest_of(payload: bytes, algorithm: str = "sha256") -> str:
-    found = hasher(algorithm)
+def compute_digest(payload: bytes, algorithm: str = "sha256") -> str:
+    found = make_hasher(algorithm)
     found.update(payload)
     return f"{algorithm}:{found.hexdigest()}"
 
 
-def parse_path(path: str) -> Target:
+def parse_path(path: str) -> RequestTarget:
     """Parse a decoded path that begins with /v2. Raises PageUnknown, NameInvalid."""
     rest = path.removeprefix("/v2").removeprefix("/")
     if not rest:
-        return Target(Resource.BASE)
+        return RequestTarget(RegistryResource.BASE)
     if rest == "_catalog":
-        return Target(Resource.CATALOG)
+        return RequestTarget(RegistryResource.CATALOG)
     resource, name, item = _split_path(rest, path)
-    return Target(resource, check_name(name), item)
+    return RequestTarget(resource, check_name(name), item)
 
 
-def _split_path(rest: str, path: str) -> tuple[Resource, str, str]:
+def _split_path(rest: str, path: str) -> tuple[RegistryResource, str, str]:
     for ending in ("/blobs/uploads/", "/blobs/uploads"):
         if rest.endswith(ending):
-            return Resource.UPLOADS, rest.removesuffix(ending), ""
+            return RegistryResource.UPLOADS, rest.removesuffix(ending), ""
     head, _, item = rest.rpartition("/")
     if head.endswith("/tags") and item == "list":
-        return Resource.TAGS, head.removesuffix("/tags"), ""
+        return RegistryResource.TAGS, head.removesuffix("/tags"), ""
     for ending, resource in _ENDINGS:
         if item and head.endswith(ending):
             return resource, head.removesuffix(ending), item

@@ -10,11 +10,11 @@ from collections.abc import Mapping
 
 from sqlalchemy import Connection, select, update
 
-from sampan.hub.audit.asking import Asker, current
-from sampan.hub.audit.entries import note, path_of
-from sampan.hub.db.engine import Database
+from sampan.hub.audit.entries import get_repository_path, note
+from sampan.hub.audit.senders import Asker, get_sender
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import repositories, tags
-from sampan.hub.v2.manifests import leads_to
+from sampan.hub.v2.manifests import match_tags_of_image
 from sampan.hub.v2.names import is_digest
 
 FLUSH_EVERY_S = 5.0
@@ -23,7 +23,7 @@ FLUSH_EVERY_S = 5.0
 class PullCounts:
     """Gathers pulls on the event loop; the hub calls `flush` at intervals and at its end."""
 
-    def __init__(self, database: Database) -> None:
+    def __init__(self, database: HubDatabase) -> None:
         self._database = database
         self._pulls: Counter[int] = Counter()
         self._askers: dict[tuple[int, str, str, str, str], int] = {}
@@ -33,7 +33,7 @@ class PullCounts:
         """Count a pull of a tag or digest."""
         self._pulls[repository_id] += 1
         self._tags[repository_id, reference] = time.time_ns()
-        asker = current()
+        asker = get_sender()
         key = repository_id, reference, asker.address, asker.name, asker.token_id
         self._askers[key] = self._askers.get(key, 0) + 1
 
@@ -54,7 +54,11 @@ class PullCounts:
                 )
             for (repository_id, reference), time_ns in seen.items():
                 is_tag = not is_digest(reference)
-                meant = tags.c.name == reference if is_tag else leads_to(repository_id, reference)
+                meant = (
+                    tags.c.name == reference
+                    if is_tag
+                    else match_tags_of_image(repository_id, reference)
+                )
                 mine = (tags.c.repository_id == repository_id) & meant
                 connection.execute(update(tags).where(mine).values(pulled_ns=time_ns))
             _note_private(connection, askers)
@@ -70,6 +74,6 @@ def _note_private(
     found = set(connection.execute(private).scalars())
     for (repository_id, reference, *who), times in askers.items():
         if repository_id in found:
-            path = path_of(connection, repository_id)
+            path = get_repository_path(connection, repository_id)
             data = {"reference": reference, "times": times}
             note(connection, "repo.pull", path, by=Asker(*who), **data)

@@ -19,8 +19,14 @@ from pathlib import Path
 
 from sqlalchemy import Connection, select
 
-from sampan.hub.accounts.plans import Plan, StorageFull, check_storage, quota_of, used_bytes
-from sampan.hub.db.engine import Database
+from sampan.hub.accounts.quota_settings import (
+    DefaultQuotas,
+    StorageFull,
+    check_storage,
+    count_used_bytes,
+    find_quota,
+)
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces, repositories, uploads
 from sampan.hub.v2.releases import release_unneeded
 from sampan.hub.v2.repositories import find_id, name_owner
@@ -31,7 +37,7 @@ Staged = tuple[int, float]  # bytes, seconds since the last of them
 
 
 @dataclass(slots=True)
-class Room:
+class QuotaUsage:
     """One namespace's quota with the bytes that its uploads have staged. Belongs to the event
     loop.
     """
@@ -71,13 +77,13 @@ class Room:
 class Quotas:
     """Tracks the quotas of namespaces; `staging` has each upload's file, named by its id."""
 
-    def __init__(self, *, database: Database, staging: Path, plan: Plan) -> None:
+    def __init__(self, *, database: HubDatabase, staging: Path, plan: DefaultQuotas) -> None:
         self._database = database
         self._staging = staging
         self._plan = plan
-        self._rooms: dict[str, Room] = {}
+        self._rooms: dict[str, QuotaUsage] = {}
 
-    async def open(self, repository: str) -> Room | None:
+    async def open(self, repository: str) -> QuotaUsage | None:
         """Return the present use of the repository's namespace; None if it has no quota."""
         name, found = await self._database.read(
             lambda connection: self._look(connection, repository)
@@ -86,7 +92,7 @@ class Quotas:
             self._rooms.pop(name, None)
             return None
         quota, used, sizes = found
-        room = self._rooms.setdefault(name, Room(name, quota))
+        room = self._rooms.setdefault(name, QuotaUsage(name, quota))
         room.quota, room.used = quota, used
         for gone in room.staged.keys() - sizes.keys() - room.active:
             del room.staged[gone]
@@ -102,7 +108,7 @@ class Quotas:
     ) -> tuple[str, tuple[int, int, dict[str, Staged]] | None]:
         """Return the namespace, its quota and use, and its uploads; None without a quota."""
         name = name_owner(connection, repository)
-        quota = quota_of(connection, name, self._plan)
+        quota = find_quota(connection, name, self._plan)
         if quota is None:
             return name, None
         listed = connection.execute(
@@ -112,10 +118,10 @@ class Quotas:
             .where(namespaces.c.name == name)
         )
         sizes = {each: _measure_staged(self._staging / each) for each in listed.scalars()}
-        return name, (quota, used_bytes(connection, name), sizes)
+        return name, (quota, count_used_bytes(connection, name), sizes)
 
     def is_set(self, connection: Connection, repository: str) -> bool:
-        return quota_of(connection, name_owner(connection, repository), self._plan) is not None
+        return find_quota(connection, name_owner(connection, repository), self._plan) is not None
 
     async def end_push(self, repository: str, *, disk_is_short: bool = False) -> None:
         """Release the blobs of a refused or broken-off push, under a quota or on a short disk."""

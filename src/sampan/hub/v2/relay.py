@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
-from sampan.hub.v2.session import READ_BYTES, Session
+from sampan.hub.v2.session import READ_BYTES, BlobUpload
 
 
 class Pieces(Protocol):
@@ -32,7 +32,7 @@ class Pieces(Protocol):
         ...
 
 
-def share(session: Session, owner: object, pieces: Pieces) -> None:
+def share(session: BlobUpload, owner: object, pieces: Pieces) -> None:
     """Store the bytes that the request `owner` brought, for other hubs. Blocks."""
     size = session.size
     if session.is_listed and session.is_owned(owner) and size > session.shared:
@@ -40,7 +40,7 @@ def share(session: Session, owner: object, pieces: Pieces) -> None:
         session.shared = size
 
 
-def catch_up(session: Session, pieces: Pieces) -> None:
+def catch_up(session: BlobUpload, pieces: Pieces) -> None:
     """Fetch the bytes that other hubs received, unless a request here is appending. Blocks."""
     if not session.is_idle:
         return

@@ -27,7 +27,7 @@ IN_ONE_QUERY = 1000  # parameters
 
 def release(connection: Connection, repository_id: int, digests: Sequence[str]) -> None:
     """Release those of the manifests that nothing keeps, after they have lost a tag."""
-    let_go(connection, repository_id, _list_unkept(connection, repository_id, digests))
+    release_manifests(connection, repository_id, _list_unkept(connection, repository_id, digests))
 
 
 def list_untagged(connection: Connection, repository_id: int) -> list[str]:
@@ -36,7 +36,7 @@ def list_untagged(connection: Connection, repository_id: int) -> list[str]:
     return list(connection.scalars(select(manifests.c.digest).where(mine, is_unkept())))
 
 
-def let_go(connection: Connection, repository_id: int, digests: Sequence[str]) -> None:
+def release_manifests(connection: Connection, repository_id: int, digests: Sequence[str]) -> None:
     """Release the manifests with the images, signatures and blobs that only they kept."""
     waiting = list(digests)
     while waiting:

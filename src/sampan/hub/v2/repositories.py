@@ -32,7 +32,7 @@ Ensure = Callable[[Connection], int]
 
 
 @dataclass(frozen=True, slots=True)
-class Link:
+class BlobLink:
     """A blob that a repository may read."""
 
     size: int
@@ -40,7 +40,7 @@ class Link:
     is_released: bool
 
 
-def insert_or_ignore(connection: Connection) -> "type[sqlite.Insert | postgresql.Insert]":
+def get_dialect_insert(connection: Connection) -> "type[sqlite.Insert | postgresql.Insert]":
     """Return the database's own INSERT class, which has ON CONFLICT."""
     if connection.dialect.name == "sqlite":
         return sqlite.Insert
@@ -49,7 +49,7 @@ def insert_or_ignore(connection: Connection) -> "type[sqlite.Insert | postgresql
     return postgresql.Insert
 
 
-def path_of() -> Select[tuple[str]]:
+def select_paths() -> Select[tuple[str]]:
     """Select the canonical names of all visible repositories, as the column `path`."""
     path = (namespaces.c.name + "/" + repositories.c.name).label("path")
     return select(path).join_from(repositories, namespaces).where(~repositories.c.is_pending)
@@ -93,7 +93,7 @@ def get_id(connection: Connection, repository: str) -> int:
 def is_known(connection: Connection, repository: str) -> bool:
     """Return whether the repository exists and has had a manifest, or was created by hand."""
     wanted = repositories.c.id == find_id(connection, repository)
-    return connection.execute(path_of().where(wanted)).first() is not None
+    return connection.execute(select_paths().where(wanted)).first() is not None
 
 
 def ensure(connection: Connection, repository: str, *, is_private: bool) -> int:
@@ -108,7 +108,7 @@ def ensure(connection: Connection, repository: str, *, is_private: bool) -> int:
         return found
     namespace, name = split(repository)
     now = time.time_ns()
-    make, owner = insert_or_ignore(connection), ensure_namespace(connection, namespace)
+    make, owner = get_dialect_insert(connection), ensure_namespace(connection, namespace)
     connection.execute(
         make(repositories)
         .values(
@@ -127,12 +127,12 @@ def ensure(connection: Connection, repository: str, *, is_private: bool) -> int:
 def ensure_namespace(connection: Connection, name: str) -> int:
     """Return the namespace's id; create it, without an owner, if it doesn't exist."""
     values = {"name": name, "kind": ORGANISATION, "created_ns": time.time_ns()}
-    make = insert_or_ignore(connection)(namespaces).values(values)
+    make = get_dialect_insert(connection)(namespaces).values(values)
     connection.execute(make.on_conflict_do_nothing())
     return int(connection.scalars(select(namespaces.c.id).where(namespaces.c.name == name)).one())
 
 
-def find_link(connection: Connection, repository: str, digest: str) -> Link | None:
+def find_link(connection: Connection, repository: str, digest: str) -> BlobLink | None:
     """Return the repository's link to a blob, if the blob is complete."""
     row = connection.execute(
         select(blobs.c.size, repository_blobs.c.touched_ns, repository_blobs.c.is_released)
@@ -143,7 +143,7 @@ def find_link(connection: Connection, repository: str, digest: str) -> Link | No
             blobs.c.state == LIVE,
         )
     ).first()
-    return None if row is None else Link(*row)
+    return None if row is None else BlobLink(*row)
 
 
 def touch_link(connection: Connection, repository_id: int, digest: str) -> bool:
@@ -177,7 +177,7 @@ def link(connection: Connection, repository_id: int, digest: str) -> None:
     """Let the repository read a blob whose row the transaction has touched."""
     now = time.time_ns()
     connection.execute(
-        insert_or_ignore(connection)(repository_blobs)
+        get_dialect_insert(connection)(repository_blobs)
         .values(repository_id=repository_id, digest=digest, touched_ns=now)
         .on_conflict_do_update(
             index_elements=["repository_id", "digest"],

@@ -12,37 +12,37 @@ from aiohttp import web
 
 from sampan.errors import Cancelled
 from sampan.hub.accounts.names import RESERVED
-from sampan.hub.accounts.plans import StorageFull
+from sampan.hub.accounts.quota_settings import StorageFull
 from sampan.hub.v2 import content_endpoints, list_endpoints, upload_endpoints
-from sampan.hub.v2.calls import Call, Parts
-from sampan.hub.v2.errors import NotOffered, error_response, expected
-from sampan.hub.v2.names import Resource, parse_path
-from sampan.hub.v2.room import DiskFull, is_full
+from sampan.hub.v2.calls import RegistryCall, RegistryParts
+from sampan.hub.v2.disk_reserve import DiskFull, is_full
+from sampan.hub.v2.errors import NotOffered, convert_error, make_error_response
+from sampan.hub.v2.names import RegistryResource, parse_path
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-Endpoint = Callable[[Call], Awaitable[web.StreamResponse]]
+Endpoint = Callable[[RegistryCall], Awaitable[web.StreamResponse]]
 
-ENDPOINTS: dict[Resource, dict[str, Endpoint]] = {
-    Resource.BASE: {"GET": list_endpoints.base, "HEAD": list_endpoints.base},
-    Resource.CATALOG: {"GET": list_endpoints.list_catalog},
-    Resource.TAGS: {"GET": list_endpoints.list_tags},
-    Resource.REFERRERS: {"GET": content_endpoints.list_referrers},
-    Resource.BLOB: {
+ENDPOINTS: dict[RegistryResource, dict[str, Endpoint]] = {
+    RegistryResource.BASE: {"GET": list_endpoints.answer_base, "HEAD": list_endpoints.answer_base},
+    RegistryResource.CATALOG: {"GET": list_endpoints.list_catalog},
+    RegistryResource.TAGS: {"GET": list_endpoints.list_tags},
+    RegistryResource.REFERRERS: {"GET": content_endpoints.list_referrers},
+    RegistryResource.BLOB: {
         "GET": content_endpoints.read_blob,
         "HEAD": content_endpoints.read_blob,
         "DELETE": content_endpoints.delete_blob,
     },
-    Resource.MANIFEST: {
+    RegistryResource.MANIFEST: {
         "GET": content_endpoints.read_manifest,
         "HEAD": content_endpoints.read_manifest,
         "PUT": content_endpoints.put_manifest,
         "DELETE": content_endpoints.delete_manifest,
     },
-    Resource.UPLOADS: {"POST": upload_endpoints.start},
-    Resource.UPLOAD: {
-        "GET": upload_endpoints.status,
+    RegistryResource.UPLOADS: {"POST": upload_endpoints.start},
+    RegistryResource.UPLOAD: {
+        "GET": upload_endpoints.get_status,
         "PATCH": upload_endpoints.append,
         "PUT": upload_endpoints.finish,
         "DELETE": upload_endpoints.cancel,
@@ -56,7 +56,7 @@ _OTHERS = "|".join(sorted(RESERVED))
 class Registry:
     """The distribution API. `add_to` comes after the hub's own routes below /v2/."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: RegistryParts) -> None:
         self._parts = parts
 
     def add_to(self, application: web.Application) -> None:
@@ -69,7 +69,7 @@ class Registry:
             target = parse_path(request.path)
             endpoint = ENDPOINTS[target.resource].get(request.method, _refuse)
             try:
-                return await endpoint(Call(request, target, self._parts))
+                return await endpoint(RegistryCall(request, target, self._parts))
             except (OSError, StorageFull, DiskFull) as error:
                 room = self._parts.room
                 told = room.refuse() if is_full(error) else error
@@ -79,14 +79,14 @@ class Registry:
                 raise told from error
         except ConnectionError as error:
             log.info(fields("client went away", path=request.path))
-            return error_response(Cancelled(str(error) or "client went away"))
+            return make_error_response(Cancelled(str(error) or "client went away"))
         except web.HTTPException:
             raise
         except Exception as error:  # noqa: BLE001 - the boundary of a request: logged by expected()
-            failure = expected(error, what=f"{request.method} {request.path}")
+            failure = convert_error(error, what=f"{request.method} {request.path}")
             log.debug("request refused path=%s reason=%s", request.path, failure)
-            return error_response(failure)
+            return make_error_response(failure)
 
 
-async def _refuse(_call: Call) -> web.StreamResponse:
+async def _refuse(_call: RegistryCall) -> web.StreamResponse:
     raise NotOffered("the operation is unsupported")

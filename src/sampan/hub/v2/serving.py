@@ -51,7 +51,7 @@ def is_known(request: web.Request, digest: str) -> bool:
     return bool(tags & {"*", f'"{digest}"'})
 
 
-def not_modified(digest: str) -> web.Response:
+def answer_not_modified(digest: str) -> web.Response:
     return web.Response(
         status=304, headers={**API_VERSION, "ETag": f'"{digest}"', "Docker-Content-Digest": digest}
     )
@@ -75,7 +75,7 @@ class BlobSender:
 
     async def send(self, request: web.Request, digest: str, size: int) -> web.StreamResponse:
         if is_known(request, digest):
-            return not_modified(digest)
+            return answer_not_modified(digest)
         if self._redirects and request.method == "GET":
             address = await self._workers.run(self._storage.sign_address, digest)
             if address:

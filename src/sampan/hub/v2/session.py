@@ -11,9 +11,9 @@ import threading
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from sampan.hub.v2.disk_reserve import has_room
 from sampan.hub.v2.errors import DigestInvalid, UploadInvalid, UploadUnknown
-from sampan.hub.v2.names import algorithm_of, hasher
-from sampan.hub.v2.room import has_room
+from sampan.hub.v2.names import get_algorithm, make_hasher
 
 if TYPE_CHECKING:
     from hashlib import _Hash
@@ -22,7 +22,7 @@ READ_BYTES = 1 << 20
 DEFAULT_ALGORITHM = "sha256"
 
 
-class Session:
+class BlobUpload:
     """One upload. Thread-safe; its methods block."""
 
     def __init__(
@@ -73,7 +73,7 @@ class Session:
                 raise
             self.size += len(piece)
             if is_hashed:
-                self._hash = self._hash or hasher(DEFAULT_ALGORITHM)
+                self._hash = self._hash or make_hasher(DEFAULT_ALGORITHM)
                 self._hash.update(piece)
                 self._hashed = self.size
 
@@ -113,7 +113,7 @@ class Session:
                 if self.size:
                     raise UploadUnknown(self.id)
                 self.path.touch(mode=0o600)
-            algorithm = algorithm_of(digest)
+            algorithm = get_algorithm(digest)
             found = self._hash if algorithm == DEFAULT_ALGORITHM else None
             if found is None or self._hashed != self.size:
                 found = _hash_file(self.path, algorithm)
@@ -153,7 +153,7 @@ def _check_room(descriptor: int, more: int) -> None:
 
 
 def _hash_file(path: Path, algorithm: str) -> "_Hash":
-    found = hasher(algorithm)
+    found = make_hasher(algorithm)
     buffer = bytearray(READ_BYTES)
     with path.open("rb", buffering=0) as file:
         while count := file.readinto(buffer):

@@ -17,10 +17,10 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import Denied, NotFound, Unauthenticated
-from sampan.hub.accounts.plans import StorageFull
+from sampan.hub.accounts.quota_settings import StorageFull
 from sampan.hub.v2 import repositories
-from sampan.hub.v2.blobs import Commit
-from sampan.hub.v2.calls import Call
+from sampan.hub.v2.blobs import VerifiedUpload
+from sampan.hub.v2.calls import RegistryCall
 from sampan.hub.v2.errors import (
     API_VERSION,
     DigestInvalid,
@@ -31,19 +31,19 @@ from sampan.hub.v2.errors import (
     UploadInvalid,
     UploadUnknown,
 )
-from sampan.hub.v2.names import canonical, check_digest, check_name, hasher
-from sampan.hub.v2.quotas import Room
-from sampan.hub.v2.session import Session
+from sampan.hub.v2.names import canonicalize, check_digest, check_name, make_hasher
+from sampan.hub.v2.quotas import QuotaUsage
+from sampan.hub.v2.session import BlobUpload
 
 # no more bytes can make it right: the session goes, with its bytes
 _FATAL = (DigestInvalid, NameUnknown, StorageFull, UploadUnknown)
 _CONTENT_RANGE = re.compile(r"(?:bytes )?(\d{1,18})-(\d{1,18})(?:/.*)?", re.ASCII)
 
 
-async def start(call: Call) -> web.StreamResponse:
+async def start(call: RegistryCall) -> web.StreamResponse:
     await call.require("push")
     if algorithm := call.query("digest-algorithm"):
-        hasher(algorithm)
+        make_hasher(algorithm)
     if call.query("mount") and (mounted := await _mount(call)):
         return mounted
     if digest := call.query("digest"):
@@ -54,7 +54,7 @@ async def start(call: Call) -> web.StreamResponse:
     return web.Response(status=202, headers=_describe_progress(call, session))
 
 
-def _make_ensure(call: Call) -> "repositories.Ensure":
+def _make_ensure(call: RegistryCall) -> "repositories.Ensure":
     def ensure(connection: Connection) -> int:
         return repositories.ensure(
             connection, call.target.repository, is_private=call.parts.private_by_default
@@ -63,11 +63,11 @@ def _make_ensure(call: Call) -> "repositories.Ensure":
     return ensure
 
 
-async def _mount(call: Call) -> web.Response | None:
+async def _mount(call: RegistryCall) -> web.Response | None:
     """Mount a blob from another repository; return None, for any reason, if it must be uploaded."""
     digest = check_digest(call.query("mount"))
     try:
-        source = canonical(check_name(call.query("from") or call.target.name))
+        source = canonicalize(check_name(call.query("from") or call.target.name))
         await call.parts.access.require(call.request, source, "pull")
     except (Unauthenticated, Denied, NotFound, NameInvalid):
         return None
@@ -77,7 +77,7 @@ async def _mount(call: Call) -> web.Response | None:
     return _answer_created(call, digest)
 
 
-async def _upload_whole(call: Call, digest: str) -> web.Response:
+async def _upload_whole(call: RegistryCall, digest: str) -> web.Response:
     """Store a blob that comes in one request."""
     parts = call.parts
     session = await parts.uploads.start_unlisted(_make_ensure(call))
@@ -89,11 +89,11 @@ async def _upload_whole(call: Call, digest: str) -> web.Response:
     return _answer_created(call, digest)
 
 
-async def append(call: Call) -> web.StreamResponse:
+async def append(call: RegistryCall) -> web.StreamResponse:
     await call.require("push")
     session = await _get_session(call)
     uploads = call.parts.uploads
-    async with _cancel_if_fatal(call, session), _room(call, session) as room:
+    async with _cancel_if_fatal(call, session), _reserve_quota(call, session) as room:
         owner = session.take()
         try:
             _check_order(call, session)
@@ -104,18 +104,18 @@ async def append(call: Call) -> web.StreamResponse:
     return web.Response(status=202, headers=_describe_progress(call, session))
 
 
-async def status(call: Call) -> web.StreamResponse:
+async def get_status(call: RegistryCall) -> web.StreamResponse:
     await call.require("push")
     return web.Response(status=204, headers=_describe_progress(call, await _get_session(call)))
 
 
-async def cancel(call: Call) -> web.StreamResponse:
+async def cancel(call: RegistryCall) -> web.StreamResponse:
     await call.require("push")
     await call.parts.uploads.cancel(await _get_session(call))
     return web.Response(status=204, headers=API_VERSION)
 
 
-async def finish(call: Call) -> web.StreamResponse:
+async def finish(call: RegistryCall) -> web.StreamResponse:
     await call.require("push")
     session = await _get_session(call)
     digest = call.query("digest")
@@ -129,7 +129,7 @@ async def finish(call: Call) -> web.StreamResponse:
 
 
 @asynccontextmanager
-async def _cancel_if_fatal(call: Call, session: Session) -> AsyncIterator[None]:
+async def _cancel_if_fatal(call: RegistryCall, session: BlobUpload) -> AsyncIterator[None]:
     """Cancel the upload after an error that no further bytes can mend."""
     try:
         yield
@@ -141,7 +141,7 @@ async def _cancel_if_fatal(call: Call, session: Session) -> AsyncIterator[None]:
 class _QuotaCounter:
     """Counts one request's bytes against its namespace's quota, if there is one."""
 
-    def __init__(self, call: Call, room: Room | None, session: Session) -> None:
+    def __init__(self, call: RegistryCall, room: QuotaUsage | None, session: BlobUpload) -> None:
         self._call = call
         self._room = room
         self._id = session.id
@@ -156,7 +156,7 @@ class _QuotaCounter:
             self._room.end(self._id, is_kept=is_kept)
 
 
-async def _claim_quota(call: Call, claim: Callable[[], None], room: Room) -> None:
+async def _claim_quota(call: RegistryCall, claim: Callable[[], None], room: QuotaUsage) -> None:
     """Call `claim`; if the quota is full, remove abandoned uploads and try once more."""
     try:
         claim()
@@ -169,7 +169,7 @@ async def _claim_quota(call: Call, claim: Callable[[], None], room: Room) -> Non
 
 
 @asynccontextmanager
-async def _room(call: Call, session: Session) -> AsyncIterator[_QuotaCounter]:
+async def _reserve_quota(call: RegistryCall, session: BlobUpload) -> AsyncIterator[_QuotaCounter]:
     """Count the request's bytes against the quota; refuse at once if its length can't fit."""
     room = await call.parts.quotas.open(call.target.repository)
     counter = _QuotaCounter(call, room, session)
@@ -190,10 +190,12 @@ async def _room(call: Call, session: Session) -> AsyncIterator[_QuotaCounter]:
         room.active.discard(session.id)
 
 
-async def _finish(call: Call, session: Session, digest: str, *, listed: bool = False) -> None:
+async def _finish(
+    call: RegistryCall, session: BlobUpload, digest: str, *, listed: bool = False
+) -> None:
     """Append the request's body, verify the digest, and commit the blob."""
     uploads = call.parts.uploads
-    async with _room(call, session) as room:
+    async with _reserve_quota(call, session) as room:
         owner = session.take()
         try:
             _check_order(call, session)
@@ -203,7 +205,7 @@ async def _finish(call: Call, session: Session, digest: str, *, listed: bool = F
             await uploads.release(session, owner)
         try:
             await call.parts.blobs.commit(
-                Commit(
+                VerifiedUpload(
                     repository=call.target.repository,
                     repository_id=session.repository_id,
                     digest=digest,
@@ -219,11 +221,11 @@ async def _finish(call: Call, session: Session, digest: str, *, listed: bool = F
         room.end(is_kept=True)
 
 
-async def _get_session(call: Call) -> Session:
+async def _get_session(call: RegistryCall) -> BlobUpload:
     return await call.parts.uploads.get(call.target.repository, call.target.item)
 
 
-def _check_order(call: Call, session: Session) -> None:
+def _check_order(call: RegistryCall, session: BlobUpload) -> None:
     """Refuse a chunk whose Content-Range doesn't continue the upload."""
     header = call.request.headers.get("Content-Range")
     if header is None:
@@ -239,7 +241,7 @@ def _check_order(call: Call, session: Session) -> None:
         raise SizeInvalid("Content-Range and Content-Length differ", range=header)
 
 
-def _describe_progress(call: Call, session: Session) -> dict[str, str]:
+def _describe_progress(call: RegistryCall, session: BlobUpload) -> dict[str, str]:
     return {
         **API_VERSION,
         "Location": call.path("blobs", "uploads", session.id),
@@ -248,7 +250,7 @@ def _describe_progress(call: Call, session: Session) -> dict[str, str]:
     }
 
 
-def _answer_created(call: Call, digest: str) -> web.Response:
+def _answer_created(call: RegistryCall, digest: str) -> web.Response:
     headers = {
         **API_VERSION,
         "Location": call.path("blobs", digest),

@@ -16,12 +16,12 @@ from aiohttp import StreamReader
 from sqlalchemy import Connection, delete, insert, select
 
 from sampan.errors import Unavailable
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import uploads
 from sampan.hub.v2 import repositories
 from sampan.hub.v2.errors import UploadUnknown
 from sampan.hub.v2.relay import Pieces, catch_up, share
-from sampan.hub.v2.session import Session
+from sampan.hub.v2.session import BlobUpload
 from sampan.lib.log import fields
 from sampan.lib.workers import Workers
 
@@ -32,13 +32,13 @@ REMEMBERED = 1000  # sessions whose hash goes on; more than that are abandoned o
 Take = Callable[[int], Awaitable[None]]
 
 
-class Uploads:
+class BlobUploads:
     """All upload sessions of the hub; `pieces` is for hubs that share their uploads."""
 
     def __init__(
         self,
         *,
-        database: Database,
+        database: HubDatabase,
         staging: Path,
         workers: Workers,
         pieces: Pieces | None = None,
@@ -47,10 +47,10 @@ class Uploads:
         self._database = database
         self._staging = staging
         self._workers = workers
-        self._sessions: dict[str, Session] = {}
+        self._sessions: dict[str, BlobUpload] = {}
         staging.mkdir(parents=True, exist_ok=True, mode=0o700)
 
-    async def start(self, ensure: Callable[[Connection], int]) -> Session:
+    async def start(self, ensure: Callable[[Connection], int]) -> BlobUpload:
         """Open a session in the repository that `ensure` finds or makes."""
         identifier = secrets.token_hex(16)
 
@@ -66,22 +66,22 @@ class Uploads:
         repository_id = await self._database.write(run)
         return self._remember(identifier, repository_id)
 
-    def _remember(self, identifier: str, repository_id: int) -> Session:
+    def _remember(self, identifier: str, repository_id: int) -> BlobUpload:
         if len(self._sessions) >= REMEMBERED:
             idle = [each.id for each in self._sessions.values() if each.is_idle]
             for oldest in idle[: REMEMBERED // 10]:
                 del self._sessions[oldest]
-        session = Session(identifier, repository_id, self._staging / identifier)
+        session = BlobUpload(identifier, repository_id, self._staging / identifier)
         self._sessions[identifier] = session
         return session
 
-    async def start_unlisted(self, ensure: Callable[[Connection], int]) -> Session:
+    async def start_unlisted(self, ensure: Callable[[Connection], int]) -> BlobUpload:
         """Open a session for one request: no other can continue it, so it needs no row."""
         repository_id = await self._database.write(ensure)
         identifier = secrets.token_hex(16)
-        return Session(identifier, repository_id, self._staging / identifier, is_listed=False)
+        return BlobUpload(identifier, repository_id, self._staging / identifier, is_listed=False)
 
-    async def get(self, repository: str, identifier: str) -> Session:
+    async def get(self, repository: str, identifier: str) -> BlobUpload:
         """Return an upload's session, with the bytes that other hubs received. Raises
         UploadUnknown.
         """
@@ -104,7 +104,7 @@ class Uploads:
         return session
 
     async def receive(
-        self, session: Session, owner: object, body: StreamReader, take: Take
+        self, session: BlobUpload, owner: object, body: StreamReader, take: Take
     ) -> None:
         """Append a request's body; the connection gathers the next piece while one is written.
 
@@ -116,10 +116,10 @@ class Uploads:
             await self._workers.run(session.append, owner, piece)
             del piece  # the client may stall now
 
-    async def check(self, session: Session, owner: object, digest: str) -> None:
+    async def check(self, session: BlobUpload, owner: object, digest: str) -> None:
         await self._workers.run(session.check, owner, digest)
 
-    async def release(self, session: Session, owner: object) -> None:
+    async def release(self, session: BlobUpload, owner: object) -> None:
         """End a request's appending, and share its bytes with the other hubs."""
         try:
             if self._pieces is not None:
@@ -127,7 +127,7 @@ class Uploads:
         finally:
             await self._workers.run(session.release, owner)
 
-    async def cancel(self, session: Session) -> None:
+    async def cancel(self, session: BlobUpload) -> None:
         """Delete an upload with its bytes."""
 
         def run(connection: Connection) -> None:
@@ -147,7 +147,7 @@ class Uploads:
         """Remove the bytes of uploads whose rows are deleted already."""
         for identifier in identifiers:
             session = self._sessions.pop(identifier, None)
-            session = session or Session(identifier, 0, self._staging / identifier)
+            session = session or BlobUpload(identifier, 0, self._staging / identifier)
             await self.end(identifier)
             await self._workers.run(session.remove)
 

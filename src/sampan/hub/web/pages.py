@@ -18,7 +18,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markdown_it import MarkdownIt
 from markupsafe import Markup
 
-from sampan.hub.accounts.standing import Repository
+from sampan.hub.accounts.repository_access import HubRepository
 
 NOTES = {
     "saved": "Saved.",
@@ -77,17 +77,17 @@ class Pages:
             lstrip_blocks=True,
         )
         self._environment.filters |= {
-            "size": size_text,
-            "ago": ago,
-            "moment": moment,
+            "size": format_size,
+            "ago": format_age,
+            "moment": format_moment,
             "count": count_text,
-            "digest": short_digest,
+            "digest": shorten_digest,
             "markdown": self.markdown,
-            "page": repository_path,
+            "page": make_repository_path,
         }
         self._environment.globals |= {
             "style_version": _hash_style(),
-            "query_with": query_with,
+            "query_with": change_query,
         }
 
     def render(self, template: str, values: Mapping[str, Any], *, note: str = "") -> str:
@@ -115,20 +115,20 @@ class Pages:
         return Markup(clean)  # noqa: S704 - sanitised by nh3 just above
 
 
-def repository_path(repository: Repository, tail: str = "") -> str:
+def make_repository_path(repository: HubRepository, tail: str = "") -> str:
     """Return the path of a repository's page, followed by `tail` (like "/tags")."""
     name = quote(repository.name.replace("/", "~"), safe="~")
     return f"/r/{quote(repository.namespace)}/{name}{tail}"
 
 
-def query_with(query: Mapping[str, str], **changes: object) -> str:
+def change_query(query: Mapping[str, str], **changes: object) -> str:
     """Return the query string with some parameters changed; empty ones are left out."""
     merged = {**query, **{name: str(value) for name, value in changes.items()}}
     merged.pop("note", None)
     return "?" + urlencode({name: value for name, value in merged.items() if value})
 
 
-def size_text(size: int) -> str:
+def format_size(size: int) -> str:
     """Format a size like `12.3 MB`, in decimal units as docker does."""
     amount = float(size)
     for unit in ("B", "kB", "MB", "GB"):
@@ -145,11 +145,11 @@ def count_text(count: int) -> str:
     return f"{count / 1000:.1f}K" if count < 10**6 else f"{count / 10**6:.1f}M"
 
 
-def short_digest(digest: str) -> str:
+def shorten_digest(digest: str) -> str:
     return digest.partition(":")[2][:12]
 
 
-def ago(time_ns: int | None) -> str:
+def format_age(time_ns: int | None) -> str:
     if time_ns is None:
         return "never"
     passed = max(0, int(time.time() - time_ns / 10**9))
@@ -163,13 +163,13 @@ def ago(time_ns: int | None) -> str:
     return f"{years} year{'' if years == 1 else 's'} ago"
 
 
-def moment(time_ns: int | None) -> str:
+def format_moment(time_ns: int | None) -> str:
     if time_ns is None:
         return ""
     return f"{datetime.fromtimestamp(time_ns / 10**9, UTC):%Y-%m-%d %H:%M} UTC"
 
 
-def static_file(name: str) -> bytes | None:
+def read_static_file(name: str) -> bytes | None:
     """Read a file of the package's static folder; None if there is no such file."""
     folder = resources.files("sampan.hub.web") / "static"
     known = {entry.name for entry in folder.iterdir()}
@@ -178,5 +178,5 @@ def static_file(name: str) -> bytes | None:
 
 def _hash_style() -> str:
     """Hash the style sheet and the script, so that browsers fetch changed ones."""
-    files = (static_file("hub.css") or b"") + (static_file("copy.js") or b"")
+    files = (read_static_file("hub.css") or b"") + (read_static_file("copy.js") or b"")
     return hashlib.sha256(files).hexdigest()[:10]

@@ -15,9 +15,9 @@ from sampan.errors import (
     SampanError,
 )
 from sampan.hub.accounts.throttle import TooManyAttempts
-from sampan.hub.below import strip
 from sampan.hub.exchange import find_status
-from sampan.hub.services import Services
+from sampan.hub.path_prefix import strip
+from sampan.hub.services import HubServices
 from sampan.hub.web.pages import Pages
 from sampan.hub.web.views import (
     account,
@@ -26,7 +26,6 @@ from sampan.hub.web.views import (
     codes,
     contents,
     copies,
-    editing,
     entry,
     front,
     invitations,
@@ -34,6 +33,7 @@ from sampan.hub.web.views import (
     organisation_tokens,
     organisations,
     repository,
+    repository_settings,
     rules,
     sharing,
     teams,
@@ -55,7 +55,7 @@ VIEWS: tuple[SiteRoute, ...] = (
     *letters.ROUTES,
     *codes.ROUTES,
     *tokens.ROUTES,
-    *editing.ROUTES,
+    *repository_settings.ROUTES,
     *sharing.ROUTES,
     *contents.ROUTES,
     *repository.ROUTES,
@@ -125,14 +125,14 @@ def _copy(response: web.Response) -> web.Response:
 class Site:
     """Serves all pages; `more` are the routes of webhooks, builds and single sign-on."""
 
-    def __init__(self, services: Services, more: tuple[SiteRoute, ...] = ()) -> None:
+    def __init__(self, services: HubServices, more: tuple[SiteRoute, ...] = ()) -> None:
         self._services = services
         self._pages = Pages()
         self._once = Once()
         self._views = (*more, *VIEWS)
 
     def routes(self) -> list[web.RouteDef]:
-        found = [web.get("/static/{name}", front.static, allow_head=True)]
+        found = [web.get("/static/{name}", front.send_static, allow_head=True)]
         for method, path, view in self._views:
             found.append(web.route(method, path, partial(self._run, view)))  # GET brings HEAD
         return found

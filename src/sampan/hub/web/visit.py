@@ -19,12 +19,12 @@ from sqlalchemy import Connection
 
 from sampan.errors import Denied, Unauthenticated
 from sampan.hub.accounts import sessions
-from sampan.hub.accounts.sessions import form_token, form_token_fits
-from sampan.hub.accounts.users import NOBODY, Account, Caller
-from sampan.hub.audit.asking import identify
-from sampan.hub.below import put_below
-from sampan.hub.exchange import Exchange, Paging
-from sampan.hub.services import Services
+from sampan.hub.accounts.sessions import derive_form_token, is_form_token
+from sampan.hub.accounts.users import NOBODY, Account, Principal
+from sampan.hub.audit.senders import identify
+from sampan.hub.exchange import HubRequest, Paging
+from sampan.hub.path_prefix import put_below
+from sampan.hub.services import HubServices
 from sampan.hub.web.pages import Pages
 
 SESSION, VISIT, THEME = "sampan_session", "sampan_visit", "sampan_theme"
@@ -61,15 +61,15 @@ class StaleForm(Denied):
         super().__init__("this form is out of date", hint="go back, reload the page, try again")
 
 
-class Visit(Exchange):
+class Visit(HubRequest):
     """One request of a browser, made by `open_visit`; `done` adds cookies and headers to its
     answer.
     """
 
     def __init__(
-        self, request: web.Request, services: Services, pages: Pages, *, account: Account | None
+        self, request: web.Request, services: HubServices, pages: Pages, *, account: Account | None
     ) -> None:
-        super().__init__(request, services, Caller(account) if account else NOBODY)
+        super().__init__(request, services, Principal(account) if account else NOBODY)
         self._pages = pages
         self._session_id = request.cookies.get(SESSION, "") if account else ""
         self._visit_id = request.cookies.get(VISIT, "")
@@ -85,7 +85,7 @@ class Visit(Exchange):
 
     @property
     def form_token(self) -> str:
-        return form_token(self._session_id or self._visit_id)
+        return derive_form_token(self._session_id or self._visit_id)
 
     def query(self, name: str, default: str = "") -> str:
         return self.request.query.get(name, default).strip()
@@ -97,7 +97,7 @@ class Visit(Exchange):
 
     def again(self, connection: Connection) -> "Visit":
         """Return this visit with its session checked anew, for answers that take long."""
-        account = sessions.account_of(connection, self._session_id) if self._session_id else None
+        account = sessions.find_account(connection, self._session_id) if self._session_id else None
         return Visit(self.request, self.services, self._pages, account=account)
 
     def go_on(self, account: Account, session_id: str) -> "Visit":
@@ -135,7 +135,7 @@ class Visit(Exchange):
             for name, value in given.items()
             if isinstance(value, str)
         }
-        if not form_token_fits(self._session_id or self._visit_id, fields.get(TOKEN_FIELD, "")):
+        if not is_form_token(self._session_id or self._visit_id, fields.get(TOKEN_FIELD, "")):
             raise StaleForm
         return fields
 
@@ -212,18 +212,18 @@ class Visit(Exchange):
         return response
 
 
-async def open_visit(request: web.Request, services: Services, pages: Pages) -> Visit:
+async def open_visit(request: web.Request, services: HubServices, pages: Pages) -> Visit:
     session_id = request.cookies.get(SESSION, "")
     account = None
     if session_id:
         account = await services.database.read(
-            lambda connection: sessions.account_of(connection, session_id)
+            lambda connection: sessions.find_account(connection, session_id)
         )
     identify(account.name if account else "")
     return Visit(request, services, pages, account=account)
 
 
-def local_path(given: str) -> str:
+def keep_local_path(given: str) -> str:
     """Return `given` if it is a path of this site, else "/": redirects must not leave it."""
     harmless = given.startswith("/") and not given.startswith(("//", "/\\"))
     return given if harmless and given.isprintable() else "/"

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from sampan.hub.accounts.logins import Attempt, WrongCredentials
+from sampan.hub.accounts.logins import LoginAttempt, WrongCredentials
 from sampan.hub.accounts.passwords import HASHES_AT_ONCE
 from sampan.hub.accounts.throttle import FREE_ACCOUNT, TooManyAttempts
 from unit.hub.whole import PASSWORD, WholeHub, basic
@@ -30,7 +30,7 @@ def test_guesses_side_by_side_are_counted_like_others(hub, monkeypatch):
     def guess(number):
         ready.wait(60)
         with pytest.raises((WrongCredentials, TooManyAttempts)):
-            logins.check(Attempt("alice", f"guess {number}", "192.0.2.1"))
+            logins.check(LoginAttempt("alice", f"guess {number}", "192.0.2.1"))
 
     monkeypatch.setattr(hub.services.passwords, "verify", verify)
     with ThreadPoolExecutor(12) as pool:
@@ -40,7 +40,7 @@ def test_guesses_side_by_side_are_counted_like_others(hub, monkeypatch):
 
 def test_right_ones_side_by_side_are_all_let_in(hub):
     def enter(_):
-        return hub.services.logins.check(Attempt("bob", PASSWORD, "192.0.2.2")).name
+        return hub.services.logins.check(LoginAttempt("bob", PASSWORD, "192.0.2.2")).name
 
     with ThreadPoolExecutor(12) as pool:
         assert set(pool.map(enter, range(12))) == {"bob"}

@@ -3,9 +3,9 @@
 import pytest
 
 from sampan.hub.accounts import users
-from sampan.hub.accounts.limits import Limit, make_limits, scope_for
+from sampan.hub.accounts.limits import RepositoryLimit, find_scope, make_limits
 from sampan.hub.accounts.names import BadName
-from sampan.hub.accounts.permissions import Scope
+from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.administering import organisation_entry
 from unit.hub.whole import Tool, Visitor, basic
 
@@ -122,10 +122,13 @@ def test_on_pages_and_by_command_line(harbour, yard, capsys):
 
 
 def test_paths():
-    limits = (Limit("yard/*", Scope.READ), Limit("yard/app-*", Scope.WRITE))
-    assert scope_for(limits, "yard/x/y") is Scope.READ
-    assert scope_for(limits, "yard/app-1") is Scope.WRITE
-    assert scope_for(limits, "yard2/app-1") is Scope.PUBLIC_READ
+    limits = (
+        RepositoryLimit("yard/*", TokenScope.READ),
+        RepositoryLimit("yard/app-*", TokenScope.WRITE),
+    )
+    assert find_scope(limits, "yard/x/y") is TokenScope.READ
+    assert find_scope(limits, "yard/app-1") is TokenScope.WRITE
+    assert find_scope(limits, "yard2/app-1") is TokenScope.PUBLIC_READ
     for bad in ("yard", "*/app", "yard/****", "Yard/x", "yard/'"):
         with pytest.raises(BadName):
-            make_limits([bad], Scope.READ)
+            make_limits([bad], TokenScope.READ)

@@ -9,10 +9,10 @@ from sampan.hub.accounts.permissions import (
     OrgRole,
     Right,
     Role,
-    Scope,
     Standing,
+    TokenScope,
     decide,
-    level_of,
+    find_level,
 )
 
 PULL, PUSH, TAGS, EDIT, DELETE = (
@@ -53,10 +53,10 @@ MATRIX = {
     ),
 }
 CEILING = {
-    Scope.PUBLIC_READ: (Level.NONE, Level.READ),
-    Scope.READ: (Level.READ, Level.READ),
-    Scope.WRITE: (Level.WRITE, Level.WRITE),
-    Scope.ADMIN: (Level.OWNER, Level.OWNER),
+    TokenScope.PUBLIC_READ: (Level.NONE, Level.READ),
+    TokenScope.READ: (Level.READ, Level.READ),
+    TokenScope.WRITE: (Level.WRITE, Level.WRITE),
+    TokenScope.ADMIN: (Level.OWNER, Level.OWNER),
 }
 
 
@@ -72,15 +72,15 @@ def test_matrix(who: str, private: bool, right: Right) -> None:
 
 
 @pytest.mark.parametrize(
-    ("who", "scope", "private"), list(itertools.product(MATRIX, Scope, [True, False]))
+    ("who", "scope", "private"), list(itertools.product(MATRIX, TokenScope, [True, False]))
 )
 def test_a_token_gives_the_less_of_its_scope_and_its_user(
-    who: str, scope: Scope, private: bool
+    who: str, scope: TokenScope, private: bool
 ) -> None:
     facts, on_private, on_public = MATRIX[who]
     own = on_private if private else on_public
     ceiling = CEILING[scope][0 if private else 1]
-    level, _ = level_of(Standing(private=private, scope=scope, **facts))
+    level, _ = find_level(Standing(private=private, scope=scope, **facts))
     assert level == min(own, ceiling)
 
 
@@ -98,18 +98,18 @@ def test_what_does_not_exist_gives_no_right_but_creation(who: str, private: bool
 
 
 def test_creation_by_token() -> None:
-    def may(scope: Scope) -> bool:
+    def may(scope: TokenScope) -> bool:
         mine = Standing(private=False, exists=False, signed_in=True, owner=True, scope=scope)
         return decide(mine, Right.CREATE).allowed
 
-    assert {scope for scope in Scope if may(scope)} == {Scope.WRITE, Scope.ADMIN}
+    assert {scope for scope in TokenScope if may(scope)} == {TokenScope.WRITE, TokenScope.ADMIN}
 
 
 def test_a_token_makes_nobody_a_maker() -> None:
-    stranger = Standing(private=False, exists=False, signed_in=True, scope=Scope.ADMIN)
+    stranger = Standing(private=False, exists=False, signed_in=True, scope=TokenScope.ADMIN)
     assert not decide(stranger, Right.CREATE).allowed
     reader = Standing(
-        private=True, signed_in=True, granted=Role.READ, exists=False, scope=Scope.WRITE
+        private=True, signed_in=True, granted=Role.READ, exists=False, scope=TokenScope.WRITE
     )
     assert not decide(reader, Right.CREATE).allowed
 
@@ -117,5 +117,5 @@ def test_a_token_makes_nobody_a_maker() -> None:
 def test_the_reason_names_the_fact_that_decided() -> None:
     granted = Standing(private=True, signed_in=True, granted=Role.WRITE, org_role=OrgRole.MEMBER)
     assert decide(granted, PUSH).reason == "granted write"
-    scoped = Standing(private=True, signed_in=True, owner=True, scope=Scope.READ)
+    scoped = Standing(private=True, signed_in=True, owner=True, scope=TokenScope.READ)
     assert decide(scoped, PUSH).reason == "token scope repo:read"

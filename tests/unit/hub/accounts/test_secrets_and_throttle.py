@@ -7,7 +7,7 @@ import pytest
 from argon2 import PasswordHasher
 
 from sampan.hub.accounts import names
-from sampan.hub.accounts.passwords import Passwords, fingerprint, new_access_token
+from sampan.hub.accounts.passwords import Passwords, hash_secret, make_access_token
 from sampan.hub.accounts.throttle import (
     FREE_ACCOUNT,
     FREE_ADDRESS,
@@ -59,12 +59,12 @@ def test_an_older_cost_is_noticed() -> None:
 
 
 def test_access_tokens_are_long_and_kept_as_fingerprints() -> None:
-    one, other = new_access_token(), new_access_token()
+    one, other = make_access_token(), make_access_token()
     assert one != other
     assert one.startswith("smp_pat_")
     assert len(one) >= 40
-    assert fingerprint(one) != fingerprint(other)
-    assert one not in fingerprint(one)
+    assert hash_secret(one) != hash_secret(other)
+    assert one not in hash_secret(one)
 
 
 @pytest.mark.parametrize("name", ["ab", "alice", "a-b_c.d", "team9", "library"])

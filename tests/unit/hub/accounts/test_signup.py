@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from sampan.hub.accounts.signup import SignUps, TooManySignUps
-from sampan.hub.accounts.throttle import place_of
+from sampan.hub.accounts.throttle import make_address_key
 from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub, basic
 
 SAMPAN = Path(sys.executable).with_name("sampan")
@@ -37,11 +37,11 @@ def test_accounts_of_one_address_are_counted_for_an_hour():
 
 
 def test_a_network_of_ipv6_is_one_address():
-    assert place_of("2001:db8:1:2::5") == place_of("2001:db8:1:2:ffff::9")
-    assert place_of("2001:db8:1:2::5") != place_of("2001:db8:1:3::5")
-    assert place_of("::ffff:203.0.113.5") == place_of("203.0.113.5")
-    assert place_of("fe80::1%eth0") == place_of("fe80::2")
-    assert place_of("") == ""
+    assert make_address_key("2001:db8:1:2::5") == make_address_key("2001:db8:1:2:ffff::9")
+    assert make_address_key("2001:db8:1:2::5") != make_address_key("2001:db8:1:3::5")
+    assert make_address_key("::ffff:203.0.113.5") == make_address_key("203.0.113.5")
+    assert make_address_key("fe80::1%eth0") == make_address_key("fe80::2")
+    assert make_address_key("") == ""
 
 
 def test_a_form_sent_too_often_is_told_to_wait(tmp_path):

@@ -10,11 +10,11 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from sampan.errors import DataLoss
-from sampan.hub.accounts.scopes import Grant, challenge, parse_scopes
+from sampan.hub.accounts.scopes import Grant, make_challenge, parse_scopes
 from sampan.hub.accounts.signing import (
     API_LIFE_S,
     REGISTRY_LIFE_S,
-    BadToken,
+    BadSignedToken,
     Signer,
     load_key,
 )
@@ -76,7 +76,7 @@ def test_scopes_are_bounded() -> None:
 
 
 def test_challenge() -> None:
-    assert challenge("http://h/token", "h", [GRANT], error="insufficient_scope") == (
+    assert make_challenge("http://h/token", "h", [GRANT], error="insufficient_scope") == (
         'Bearer realm="http://h/token",service="h",'
         'scope="repository:alice/app:pull,push",error="insufficient_scope"'
     )
@@ -102,7 +102,7 @@ def test_tokens_of_one_kind_are_no_tokens_of_another(signer: Signer) -> None:
         (lambda token: signer.check_registry(token, ""), (registry, api, refresh)),
     ]:
         for token in foreign:
-            with pytest.raises(BadToken):
+            with pytest.raises(BadSignedToken):
                 check(token)
 
 
@@ -112,13 +112,13 @@ def test_times(signer: Signer, clock: _Clock) -> None:
     clock.now_s = NOW_S + REGISTRY_LIFE_S - 1
     signer.check_registry(token, "hub")
     clock.now_s = NOW_S + REGISTRY_LIFE_S
-    with pytest.raises(BadToken, match="expired"):
+    with pytest.raises(BadSignedToken, match="expired"):
         signer.check_registry(token, "hub")
     clock.now_s = NOW_S - 3600
-    with pytest.raises(BadToken, match="not valid yet"):
+    with pytest.raises(BadSignedToken, match="not valid yet"):
         signer.check_registry(token, "hub")
     clock.now_s = NOW_S + API_LIFE_S
-    with pytest.raises(BadToken, match="expired"):
+    with pytest.raises(BadSignedToken, match="expired"):
         signer.check_api(api)
 
 
@@ -174,7 +174,7 @@ def _forgeries(signer: Signer, key: Ed25519PrivateKey) -> dict[str, str]:
 
 def test_forged_and_foreign_tokens(signer: Signer, key: Ed25519PrivateKey) -> None:
     for what, token in _forgeries(signer, key).items():
-        with pytest.raises(BadToken):
+        with pytest.raises(BadSignedToken):
             signer.check_registry(token, "hub")
             pytest.fail(f"accepted: {what}")
 
@@ -185,7 +185,7 @@ def test_flipped_signature_bits(signer: Signer) -> None:
     for position in (0, 31, 63):
         raw[position] ^= 1
         changed = urlsafe_b64encode(bytes(raw)).rstrip(b"=").decode()
-        with pytest.raises(BadToken):
+        with pytest.raises(BadSignedToken):
             signer.check_registry(f"{head}.{body}.{changed}", "hub")
         raw[position] ^= 1
 
@@ -197,7 +197,7 @@ def test_the_key_is_made_once_and_private(tmp_path: Path) -> None:
     second = Signer(load_key(path))
     assert first.key_id == second.key_id
     second.check_registry(first.registry_token("alice", "hub", [GRANT]), "hub")
-    with pytest.raises(BadToken):
+    with pytest.raises(BadSignedToken):
         Signer(load_key(tmp_path / "other.pem")).check_registry(
             first.registry_token("alice", "hub", [GRANT]), "hub"
         )

@@ -7,9 +7,13 @@ import pytest
 
 from sampan.hub.accounts import access_tokens, teams, users
 from sampan.hub.accounts.organisations import get as get_organisation
-from sampan.hub.accounts.permissions import Right, Role, Scope, decide
-from sampan.hub.accounts.standing import find_repository, standing, visible_paths
-from sampan.hub.accounts.users import NOBODY, Caller
+from sampan.hub.accounts.permissions import Right, Role, TokenScope, decide
+from sampan.hub.accounts.repository_access import (
+    filter_visible_paths,
+    find_repository,
+    read_standing,
+)
+from sampan.hub.accounts.users import NOBODY, Principal
 from unit.hub.whole import basic
 
 LAYER = b"a layer that only this repository has"
@@ -185,20 +189,22 @@ def test_the_catalog_shows_what_one_may_see(port):
 def test_lists_and_decisions_agree(port):
     def check(connection):
         every = ["alice/secret", "alice/open", "yard/secret"]
-        for who, scope in itertools.product(MAY, [None, *Scope]):
+        for who, scope in itertools.product(MAY, [None, *TokenScope]):
             account = users.find(connection, who) if who else None
-            caller = Caller(account, scope) if account else NOBODY
+            caller = Principal(account, scope) if account else NOBODY
             one_by_one = {
                 path
                 for path in every
-                if decide(standing(connection, caller, *path.split("/"))[1], Right.PULL).allowed
+                if decide(
+                    read_standing(connection, caller, *path.split("/"))[1], Right.PULL
+                ).allowed
             }
-            assert visible_paths(connection, caller, every) == one_by_one, (who, scope)
+            assert filter_visible_paths(connection, caller, every) == one_by_one, (who, scope)
 
     port.database.read_now(check)
 
 
-@pytest.mark.parametrize("scope", list(Scope))
+@pytest.mark.parametrize("scope", list(TokenScope))
 def test_an_access_token_opens_no_more_than_its_scope(port, scope):
     def make(connection):
         alice = users.get(connection, "alice")
@@ -206,10 +212,10 @@ def test_an_access_token_opens_no_more_than_its_scope(port, scope):
 
     secret = port.database.write_now(make)
     reach = {
-        Scope.PUBLIC_READ: (set(), {"pull"}),
-        Scope.READ: ({"pull"}, {"pull"}),
-        Scope.WRITE: ({"pull", "push"}, {"pull", "push"}),
-        Scope.ADMIN: (EVERYTHING, EVERYTHING),
+        TokenScope.PUBLIC_READ: (set(), {"pull"}),
+        TokenScope.READ: ({"pull"}, {"pull"}),
+        TokenScope.WRITE: ({"pull", "push"}, {"pull", "push"}),
+        TokenScope.ADMIN: (EVERYTHING, EVERYTHING),
     }[scope]
     for name, allowed in zip(("alice/secret", "alice/open"), reach, strict=True):
         header = port.token(f"repository:{name}:pull,push,delete", who="alice", secret=secret)
@@ -218,7 +224,7 @@ def test_an_access_token_opens_no_more_than_its_scope(port, scope):
             assert (answer.status == 401) == (action not in allowed), (scope, method, path)
     header = port.token("registry:catalog:*", who="alice", secret=secret)
     listed = port.call("GET", "/v2/_catalog?n=100", Authorization=header).json["repositories"]
-    assert ("alice/secret" in listed) == (scope is not Scope.PUBLIC_READ)
+    assert ("alice/secret" in listed) == (scope is not TokenScope.PUBLIC_READ)
 
 
 def _revoked(port, change):
@@ -226,7 +232,7 @@ def _revoked(port, change):
 
     def make(connection):
         bob = users.get(connection, "bob")
-        return access_tokens.create(connection, bob.id, label="t", scope=Scope.READ)
+        return access_tokens.create(connection, bob.id, label="t", scope=TokenScope.READ)
 
     token, secret = port.database.write_now(make)
 
@@ -345,7 +351,7 @@ def test_oauth_grants(port):
 def test_a_refresh_token_dies_with_the_password_and_the_access_token(port):
     def pat(connection):
         max_ = users.get(connection, "max")
-        return access_tokens.create(connection, max_.id, label="t", scope=Scope.READ)
+        return access_tokens.create(connection, max_.id, label="t", scope=TokenScope.READ)
 
     token, secret = port.database.write_now(pat)
     common = {"grant_type": "password", "access_type": "offline", "username": "max"}

@@ -14,29 +14,29 @@ from sampan.hub.accounts import users
 from sampan.hub.automation import schema
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.logs import BuildLogs
+from sampan.hub.automation.builds.manual import start_builds
 from sampan.hub.automation.builds.polling import PER_HOST, Poller, enqueue_matching
-from sampan.hub.automation.builds.queue import State, Trigger
-from sampan.hub.automation.builds.remotes import Remote
-from sampan.hub.automation.builds.rules import Ref, Rule
+from sampan.hub.automation.builds.queue import BuildStatus, Trigger
+from sampan.hub.automation.builds.remotes import GitRemote
+from sampan.hub.automation.builds.rules import BuildRule, SourceRef
 from sampan.hub.automation.builds.runner import BuildRunner
-from sampan.hub.automation.builds.starting import start_builds
 from sampan.hub.automation.builds.work import Ending
-from sampan.hub.automation.sealing import Sealer
+from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db import schema as registry
-from sampan.hub.db.engine import Database, default_url
+from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.migrations import migrate
 from sampan.lib.tasks import tasks_beside
 from sampan.lib.workers import Workers
 from unit.hub.automation.local_git import checkout, git, scratch
 from unit.hub.running import shown_repository
 
-SEALER = Sealer(Fernet.generate_key())
-MAIN = Ref("branch", "main")
+SEALER = SecretSealer(Fernet.generate_key())
+MAIN = SourceRef("branch", "main")
 
 
 @pytest.fixture
 def database(tmp_path):
-    found = Database(default_url(tmp_path), Workers())
+    found = HubDatabase(make_default_url(tmp_path), Workers())
     migrate(found, [registry.PART, accounts.PART, schema.PART])
     found.write_now(lambda c: users.create(c, "alice", password_hash="x"))
     found.write_now(lambda c: shown_repository(c, "alice/app"))
@@ -45,7 +45,7 @@ def database(tmp_path):
 
 
 def enqueue(database, tag="latest", ref=MAIN):
-    rule = Rule(ref.kind, ref.name, tag)
+    rule = BuildRule(ref.kind, ref.name, tag)
     return database.write_now(
         lambda c: queue.enqueue(c, 1, ref, rule, tag, trigger=Trigger.PUSH, commit="c")
     )
@@ -64,7 +64,7 @@ def test_one_build_of_a_tag_at_a_time_the_oldest_first(database):
     assert second != first
     assert database.write_now(queue.claim).id == other
     assert database.write_now(queue.claim) is None, "its tag is being built"
-    database.write_now(lambda c: queue.finish(c, first, State.SUCCESS, digest="sha256:1"))
+    database.write_now(lambda c: queue.finish(c, first, BuildStatus.SUCCESS, digest="sha256:1"))
     assert database.write_now(queue.claim).id == second
 
 
@@ -113,7 +113,7 @@ class Slow:
             self.running.discard(build.id)
         if build.tag == "bad":
             raise RuntimeError("broken")
-        return Ending(State.SUCCESS, digest="sha256:d")
+        return Ending(BuildStatus.SUCCESS, digest="sha256:d")
 
 
 async def until(condition):
@@ -221,7 +221,7 @@ def poll(database, tmp_path):
 
 def _link(database, url, repository_id=1):
     def link(connection):
-        sources.link(connection, repository_id, Remote(url, "file"), who="alice", sealer=SEALER)
+        sources.link(connection, repository_id, GitRemote(url, "file"), who="alice", sealer=SEALER)
         sources.set_poll(connection, repository_id, 60)
 
     database.write_now(link)
@@ -232,13 +232,13 @@ def _build_by_hand(database, repository):
     commit = git(repository, "rev-parse", "HEAD")
     for build in database.write_now(lambda c: start_builds(c, 1, "branch", "main", who="alice")):
         database.write_now(partial(queue.note_commit, build_id=build, commit=commit))
-        database.write_now(partial(queue.finish, build_id=build, state=State.SUCCESS))
+        database.write_now(partial(queue.finish, build_id=build, state=BuildStatus.SUCCESS))
 
 
 def test_polling_builds_what_moved_and_not_what_was_there(database, repository, poll):
     _link(database, f"file://{repository}")
-    rules = [Rule("branch", "main", "latest"), Rule("tag", "/^v/", "{sourceref}")]
-    rules.append(Rule("branch", "main", "x", autobuild=False))
+    rules = [BuildRule("branch", "main", "latest"), BuildRule("tag", "/^v/", "{sourceref}")]
+    rules.append(BuildRule("branch", "main", "x", autobuild=False))
     database.write_now(lambda c: sources.set_rules(c, 1, rules))
     poll()
     assert not states(database), "the first look only takes note"

@@ -13,7 +13,7 @@ from integration.hub.receiver import Receiver
 from sampan.hub.accounts import teams, users
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.automation.builds import queue
-from sampan.hub.automation.builds.queue import State
+from sampan.hub.automation.builds.queue import BuildStatus
 from unit.hub.whole import Tool, Visitor, WholeHub
 
 RULE = {"type-0": "branch", "source-0": "main", "tag-0": "latest", "autobuild-0": "yes"}
@@ -33,7 +33,7 @@ def yard(tmp_path_factory):
 
 
 def _let_wendy_push(connection):
-    from sampan.hub.accounts.standing import find_repository
+    from sampan.hub.accounts.repository_access import find_repository
 
     for name in ("app", "built"):
         found = find_repository(connection, "alice", name)
@@ -217,7 +217,9 @@ def test_a_build_is_watched_while_it_runs_without_a_script(yard):
         out.write("Step 2 ö\n")
     while "Step 2 ö".encode() not in seen:
         seen += answer.read1()
-    yard.database.write_now(lambda c: queue.finish(c, number, State.SUCCESS, digest="sha256:1"))
+    yard.database.write_now(
+        lambda c: queue.finish(c, number, BuildStatus.SUCCESS, digest="sha256:1")
+    )
     seen += answer.read()
     assert b"Build success." in seen
     assert seen.rstrip().endswith(b"</html>")

@@ -7,20 +7,20 @@ from sqlalchemy import update
 
 from sampan.hub.accounts import users
 from sampan.hub.automation import schema
-from sampan.hub.automation.outgoing import Outcome
+from sampan.hub.automation.outgoing import PostOutcome
 from sampan.hub.automation.webhooks.fairness import (
     AT_ONCE,
     PER_HOST,
     PER_OWNER,
     SECOND_NS,
-    Waiting,
+    DueDelivery,
     choose,
 )
 from unit.hub.automation.test_webhooks import World
 
 
 def _many(count, *, host="slow", owner=1, start=0):
-    return [Waiting(f"{host}-{owner}-{n}", host, owner) for n in range(start, start + count)]
+    return [DueDelivery(f"{host}-{owner}-{n}", host, owner) for n in range(start, start + count)]
 
 
 def test_one_host_gets_its_share_and_no_more():
@@ -31,7 +31,7 @@ def test_one_host_gets_its_share_and_no_more():
 
 
 def test_one_owner_of_many_hosts_leaves_places():
-    spread = [Waiting(str(n), f"host{n}", 1) for n in range(500)]
+    spread = [DueDelivery(str(n), f"host{n}", 1) for n in range(500)]
     assert len(choose(spread, [])) == PER_OWNER
     assert PER_OWNER * 2 < AT_ONCE
     other = _many(1, host="x", owner=2)
@@ -39,14 +39,14 @@ def test_one_owner_of_many_hosts_leaves_places():
 
 
 def test_the_last_place_goes_to_whoever_has_the_fewest_under_way():
-    busy = [Waiting(f"b{n}", f"host{n}", n % 3) for n in range(AT_ONCE - 1)]
-    waiting = [Waiting("old", "host900", 1), Waiting("new", "host901", 7)]
+    busy = [DueDelivery(f"b{n}", f"host{n}", n % 3) for n in range(AT_ONCE - 1)]
+    waiting = [DueDelivery("old", "host900", 1), DueDelivery("new", "host901", 7)]
     assert [each.id for each in choose(waiting, busy)] == ["new"]
-    assert choose(waiting, [*busy, Waiting("b", "h", 9)]) == []
+    assert choose(waiting, [*busy, DueDelivery("b", "h", 9)]) == []
 
 
 def test_among_equals_the_longest_waiting_goes_first():
-    waiting = [Waiting(f"w{n}", f"host{n}", n) for n in range(AT_ONCE + 9)]
+    waiting = [DueDelivery(f"w{n}", f"host{n}", n) for n in range(AT_ONCE + 9)]
     assert choose(waiting, []) == waiting[:AT_ONCE]
 
 
@@ -72,7 +72,7 @@ def test_thousands_for_a_slow_receiver_don_t_hide_the_others(world):
             world.got.append(url)
             if "slow" in url:
                 await release.wait()
-            return Outcome(200, "", "", 5)
+            return PostOutcome(200, "", "", 5)
 
         world.post = post
         async with asyncio.TaskGroup() as tasks:

@@ -6,7 +6,7 @@ import pytest
 
 from sampan.hub.accounts import organisation_tokens, organisations, teams, users
 from sampan.hub.accounts.permissions import OrgRole, Role
-from sampan.hub.accounts.standing import find_repository
+from sampan.hub.accounts.repository_access import find_repository
 from sampan.hub.administering import organisation_entry
 from sampan.hub.automating import _BuildTokens
 from sampan.hub.automation import schema

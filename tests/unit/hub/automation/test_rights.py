@@ -8,7 +8,7 @@ import pytest
 
 from sampan.hub.accounts import teams, users
 from sampan.hub.accounts.permissions import Role
-from sampan.hub.accounts.standing import find_repository
+from sampan.hub.accounts.repository_access import find_repository
 from unit.hub.whole import Tool, Visitor, WholeHub
 
 BASE = "/v2/repositories/alice/app"

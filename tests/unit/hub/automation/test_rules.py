@@ -7,15 +7,15 @@ import msgspec
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.hub.automation.builds.queue import State
+from sampan.hub.automation.builds.queue import BuildStatus
 from sampan.hub.automation.builds.rules import (
     DEFAULT_RULE,
-    BadRule,
-    Ref,
-    Rule,
+    BadBuildRule,
+    BuildRule,
+    SourceRef,
     check_rule,
-    image_tag,
-    matches,
+    list_matches,
+    make_image_tag,
     parse_ref,
 )
 from sampan.hub.automation.builds.sources import parse_arguments
@@ -29,16 +29,16 @@ def rows():
 
 
 def tag(source, docker_tag, name, kind="branch", about="branch"):
-    return image_tag(Rule(about, source, docker_tag), Ref(kind, name))
+    return make_image_tag(BuildRule(about, source, docker_tag), SourceRef(kind, name))
 
 
 def source_type(row):
     for kind in row["values"].split(" | "):
-        check_rule(Rule(kind, "x", "y"))
-        assert image_tag(Rule(kind, "x", "y"), Ref(kind, "x")) == "y"
+        check_rule(BuildRule(kind, "x", "y"))
+        assert make_image_tag(BuildRule(kind, "x", "y"), SourceRef(kind, "x")) == "y"
     assert tag("x", "y", "x", kind="tag") is None
-    with pytest.raises(BadRule):
-        check_rule(Rule("commit", "x", "y"))
+    with pytest.raises(BadBuildRule):
+        check_rule(BuildRule("commit", "x", "y"))
 
 
 def source(row):
@@ -57,26 +57,26 @@ def docker_tag(row):
     assert tag("/^(a)?b$/", "x{\\1}", "b") == "x", "a group that took no part is empty"
     assert tag("/.*/", "{sourceref}", "feature/x") is None, "a slash is in no tag"
     for wrong in ("{\\1}", "a b", "", "x/y", "." + "a", "a" * 200):
-        with pytest.raises(BadRule):
-            check_rule(Rule("branch", "main", wrong))
+        with pytest.raises(BadBuildRule):
+            check_rule(BuildRule("branch", "main", wrong))
 
 
 def dockerfile(row):
-    assert check_rule(Rule("branch", "x", "y", "")).dockerfile == "Dockerfile"
-    assert check_rule(Rule("branch", "x", "y", "/")).dockerfile == "Dockerfile"
-    assert check_rule(Rule("branch", "x", "y", "./a/Df")).dockerfile == "a/Df"
+    assert check_rule(BuildRule("branch", "x", "y", "")).dockerfile == "Dockerfile"
+    assert check_rule(BuildRule("branch", "x", "y", "/")).dockerfile == "Dockerfile"
+    assert check_rule(BuildRule("branch", "x", "y", "./a/Df")).dockerfile == "a/Df"
     for wrong in ("../x", "a/../../x"):
-        with pytest.raises(BadRule):
-            check_rule(Rule("branch", "x", "y", wrong))
+        with pytest.raises(BadBuildRule):
+            check_rule(BuildRule("branch", "x", "y", wrong))
 
 
 def build_context(row):
-    assert check_rule(Rule("branch", "x", "y")).build_context == "/"
-    assert check_rule(Rule("branch", "x", "y", "Df", "a//b/")).build_context == "/a/b"
-    folder = check_rule(Rule("branch", "x", "y", "sub/dir/Df", ""))
+    assert check_rule(BuildRule("branch", "x", "y")).build_context == "/"
+    assert check_rule(BuildRule("branch", "x", "y", "Df", "a//b/")).build_context == "/a/b"
+    folder = check_rule(BuildRule("branch", "x", "y", "sub/dir/Df", ""))
     assert (folder.dockerfile, folder.build_context) == ("Df", "/sub/dir")
-    with pytest.raises(BadRule):
-        check_rule(Rule("branch", "x", "y", "Df", "/a/../.."))
+    with pytest.raises(BadBuildRule):
+        check_rule(BuildRule("branch", "x", "y", "Df", "/a/../.."))
 
 
 def flag(row):
@@ -85,9 +85,9 @@ def flag(row):
 
 
 def default_rule(row):
-    assert [image_tag(DEFAULT_RULE, Ref("branch", name)) for name in ("main", "master", "x")] == [
-        *("latest", "latest", None)
-    ]
+    assert [
+        make_image_tag(DEFAULT_RULE, SourceRef("branch", name)) for name in ("main", "master", "x")
+    ] == [*("latest", "latest", None)]
 
 
 def build_environment(row):
@@ -99,7 +99,7 @@ def build_environment(row):
 
 def build_states(row):
     named = {each.strip() for each in row["values"].split("(")[0].split(",")}
-    assert named <= {state.value for state in State}
+    assert named <= {state.value for state in BuildStatus}
 
 
 # rows about what isn't offered here: docs/hub-automation.md says so
@@ -128,16 +128,16 @@ def test_every_row_is_looked_at():
 
 
 def test_a_tag_is_built_once_by_the_first_rule_about_it():
-    first, second = Rule("branch", "main", "latest"), Rule("branch", "/main/", "latest")
-    other = Rule("branch", "/^(main)$/", "{\\1}-x")
-    found = matches([first, second, other], Ref("branch", "main"))
+    first, second = BuildRule("branch", "main", "latest"), BuildRule("branch", "/main/", "latest")
+    other = BuildRule("branch", "/^(main)$/", "{\\1}-x")
+    found = list_matches([first, second, other], SourceRef("branch", "main"))
     assert found == [(first, "latest"), (other, "main-x")]
 
 
 @pytest.mark.parametrize("expression", ["/(a/", "/[/", "/(?<=x)y/", "/(a)\\1/"])
 def test_expressions_that_can_t_be_used(expression):
-    with pytest.raises(BadRule, match="isn't a regular expression"):
-        check_rule(Rule("branch", expression, "t"))
+    with pytest.raises(BadBuildRule, match="isn't a regular expression"):
+        check_rule(BuildRule("branch", expression, "t"))
 
 
 def test_an_expression_can_t_stop_the_hub():
@@ -148,21 +148,21 @@ def test_an_expression_can_t_stop_the_hub():
 
 @pytest.mark.parametrize("source", ["", "-x", "a b", "a\\b"])
 def test_names_that_no_ref_has(source):
-    with pytest.raises(BadRule):
-        check_rule(Rule("branch", source, "t"))
+    with pytest.raises(BadBuildRule):
+        check_rule(BuildRule("branch", source, "t"))
 
 
 def test_refs():
-    assert parse_ref("refs/heads/a/b") == Ref("branch", "a/b")
-    assert parse_ref("refs/tags/v1") == Ref("tag", "v1")
+    assert parse_ref("refs/heads/a/b") == SourceRef("branch", "a/b")
+    assert parse_ref("refs/tags/v1") == SourceRef("tag", "v1")
     assert parse_ref("refs/pull/1/head") is None
     assert parse_ref("refs/heads/") is None
     assert parse_ref("refs/heads/a\nb") is None, "no line of a log"
-    assert Ref("tag", "v1").full == "refs/tags/v1"
+    assert SourceRef("tag", "v1").full == "refs/tags/v1"
 
 
 def test_checking_twice_changes_nothing():
-    rule = check_rule(Rule("branch", "x", "y", "sub/Df", ""))
+    rule = check_rule(BuildRule("branch", "x", "y", "sub/Df", ""))
     assert check_rule(rule) == rule
     assert msgspec.structs.astuple(rule)[3:5] == ("Df", "/sub")
 
@@ -170,7 +170,11 @@ def test_checking_twice_changes_nothing():
 def test_a_source_is_a_pattern_as_for_tags():
     names = ("release/1.0", "release", "a+b", "aab")
     meant = [
-        ref for ref in names if image_tag(Rule("branch", "release/*", "x"), Ref("branch", ref))
+        ref
+        for ref in names
+        if make_image_tag(BuildRule("branch", "release/*", "x"), SourceRef("branch", ref))
     ]
     assert meant == ["release/1.0"]
-    assert [n for n in names if image_tag(Rule("branch", "a+b", "x"), Ref("branch", n))] == ["a+b"]
+    assert [
+        n for n in names if make_image_tag(BuildRule("branch", "a+b", "x"), SourceRef("branch", n))
+    ] == ["a+b"]

@@ -11,12 +11,12 @@ import pytest
 from sampan.hub.automation.addresses import AddressGuard, AddressRefused
 from sampan.hub.automation.builds.checkout import RefGone
 from sampan.hub.automation.builds.context import NoContext, NoDockerfile, pack
-from sampan.hub.automation.builds.remotes import BadRemote, Remote, parse_remote
-from sampan.hub.automation.builds.rules import Ref
+from sampan.hub.automation.builds.remotes import BadGitUrl, GitRemote, parse_remote
+from sampan.hub.automation.builds.rules import SourceRef
 from sampan.lib.git import GitFailed
 from unit.hub.automation.local_git import checkout, git, scratch
 
-MAIN = Ref("branch", "main")
+MAIN = SourceRef("branch", "main")
 
 
 def test_checking_out_branches_tags_and_submodules(tmp_path, repository):
@@ -34,11 +34,11 @@ def test_checking_out_branches_tags_and_submodules(tmp_path, repository):
     assert tree.commit == git(repository, "rev-parse", "HEAD")
     assert (tree.path / "module" / "deep.txt").read_text() == "deep"
     assert not list(tree.path.rglob(".git"))
-    old = asyncio.run(found.tree(remote, Ref("tag", "v1"), scratch(tmp_path, "b"), key=""))
+    old = asyncio.run(found.tree(remote, SourceRef("tag", "v1"), scratch(tmp_path, "b"), key=""))
     assert old.commit == git(repository, "rev-parse", "v1^{commit}")
     assert not (old.path / "module").exists()
     with pytest.raises(RefGone, match="no branch gone"):
-        asyncio.run(found.tree(remote, Ref("branch", "gone"), scratch(tmp_path, "c"), key=""))
+        asyncio.run(found.tree(remote, SourceRef("branch", "gone"), scratch(tmp_path, "c"), key=""))
     refs = asyncio.run(found.refs(remote, scratch(tmp_path, "d"), key=""))
     assert refs["refs/tags/v1"] == old.commit, "the commit, not the annotated tag"
 
@@ -60,7 +60,7 @@ def test_a_submodule_can_t_name_a_file_of_this_machine(tmp_path, repository):
     git(repository, "submodule", "--quiet", "add", f"file://{secret}", "module")
     git(repository, "commit", "-q", "-m", "two")
     remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
-    with pytest.raises(BadRemote, match="file URLs are closed"):
+    with pytest.raises(BadGitUrl, match="file URLs are closed"):
         asyncio.run(checkout(tmp_path).tree(remote, MAIN, scratch(tmp_path), key=""))
 
 
@@ -114,21 +114,21 @@ def test_git_goes_to_the_address_that_was_checked(tmp_path):
     ],
 )
 def test_addresses_that_are_no_source(text):
-    with pytest.raises(BadRemote):
+    with pytest.raises(BadGitUrl):
         parse_remote(text)
 
 
 def test_addresses_of_sources(tmp_path):
     assert parse_remote("https://h.example/a/b.git").port == 443
-    assert parse_remote("git@h.example:a/b.git") == Remote(
+    assert parse_remote("git@h.example:a/b.git") == GitRemote(
         "git@h.example:a/b.git", "ssh", "h.example", 22, "/a/b.git"
     )
     assert parse_remote("ssh://git@h.example:2222/a").port == 2222
     (tmp_path / "open").mkdir()
     (tmp_path / "open" / "way-out").symlink_to("/etc")
-    with pytest.raises(BadRemote):
+    with pytest.raises(BadGitUrl):
         parse_remote(f"file://{tmp_path}/open/way-out", [tmp_path / "open"])
-    with pytest.raises(BadRemote):
+    with pytest.raises(BadGitUrl):
         parse_remote(f"file://{tmp_path}/open/../x", [tmp_path / "open"])
 
 

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from sampan.hub.automation.builds.rules import Ref
-from sampan.hub.automation.builds.triggers import BadPayload, NotProven, Pushed, read_trigger
+from sampan.hub.automation.builds.rules import SourceRef
+from sampan.hub.automation.builds.triggers import BadPayload, NotProven, PushedRef, read_trigger
 
 SECRET = "s3cret"
 COMMIT = "a" * 40
@@ -28,8 +28,8 @@ SERVER = {
         {"ref": {"id": "refs/heads/gone"}, "toHash": ZERO, "type": "DELETE"},
     ]
 }
-MAIN = Pushed(Ref("branch", "main"), COMMIT)
-V1 = Pushed(Ref("tag", "v1"), COMMIT)
+MAIN = PushedRef(SourceRef("branch", "main"), COMMIT)
+V1 = PushedRef(SourceRef("tag", "v1"), COMMIT)
 
 
 def sign(body, secret=SECRET):

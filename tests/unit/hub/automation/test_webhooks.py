@@ -16,20 +16,20 @@ from sampan.hub.accounts import schema as accounts
 from sampan.hub.accounts import teams, users
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.automation import schema
-from sampan.hub.automation.outgoing import Outcome
-from sampan.hub.automation.sealing import Sealer
+from sampan.hub.automation.outgoing import PostOutcome
+from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.automation.webhooks import deliveries, hooks
-from sampan.hub.automation.webhooks.dispatch import Dispatcher
-from sampan.hub.automation.webhooks.fairness import SECOND_NS, Schedule
+from sampan.hub.automation.webhooks.dispatch import WebhookDispatcher
+from sampan.hub.automation.webhooks.fairness import SECOND_NS, RetrySchedule
 from sampan.hub.db import schema as registry
-from sampan.hub.db.engine import Database, default_url
+from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.migrations import migrate
 from sampan.lib.workers import Workers
 from unit.hub.running import shown_repository
 
 SPEC = Path(__file__).parent / "webhook-payload-example.json"
 PARTS = [registry.PART, accounts.PART, schema.PART]
-SEALER = Sealer(Fernet.generate_key())
+SEALER = SecretSealer(Fernet.generate_key())
 
 
 class Killed(BaseException):
@@ -41,16 +41,16 @@ class World:
 
     def __init__(self, root, url=""):
         self.now, self.up, self.got = 10**18, True, []
-        self.url = url or default_url(root)
-        self.schedule, self.database = Schedule(), None
+        self.url = url or make_default_url(root)
+        self.schedule, self.database = RetrySchedule(), None
         self.restart()
 
     def restart(self):
         if self.database is not None:
             self.database.close()
-        self.database = Database(self.url, Workers())
+        self.database = HubDatabase(self.url, Workers())
         migrate(self.database, PARTS)
-        self.dispatcher = Dispatcher(
+        self.dispatcher = WebhookDispatcher(
             database=self.database,
             sealer=SEALER,
             sender=self,
@@ -64,7 +64,7 @@ class World:
         if self.up == "crash":
             raise Killed  # the process ends in the middle of an attempt
         self.got.append((url, body, dict(headers)))
-        return Outcome(200 if self.up else 503, "", "hello", 5)
+        return PostOutcome(200 if self.up else 503, "", "hello", 5)
 
     def rounds(self):
         async def run():
@@ -206,7 +206,7 @@ def test_a_crash_within_an_attempt_leads_to_another_with_the_same_id(world):
 
 
 def test_giving_up_and_replaying(world):
-    world.schedule = Schedule(attempts=3)
+    world.schedule = RetrySchedule(attempts=3)
     world.restart()
     hook, _ = world.hook()
     world.push()
@@ -230,7 +230,7 @@ def test_giving_up_and_replaying(world):
 
 
 def test_pauses_grow_to_an_hour_and_vary():
-    schedule = Schedule()
+    schedule = RetrySchedule()
     assert [schedule.pause_ns(n, 0.5) // SECOND_NS for n in (1, 2, 9, 10, 15)] == [
         *(10, 20, 2560, 3600, 3600)
     ]

@@ -18,17 +18,17 @@ from sampan.hub.automation.builds.engine import Engine
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.queue import Trigger
 from sampan.hub.automation.builds.remotes import parse_remote
-from sampan.hub.automation.builds.rules import Ref, Rule
+from sampan.hub.automation.builds.rules import BuildRule, SourceRef
 from sampan.hub.automation.builds.work import BuildSettings, BuildWork
-from sampan.hub.automation.sealing import Sealer
+from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db import schema as registry
-from sampan.hub.db.engine import Database, default_url
+from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.migrations import migrate
 from sampan.lib.workers import Workers
 from unit.hub.automation.local_git import checkout, scratch
 from unit.hub.running import shown_repository
 
-SEALER = Sealer(Fernet.generate_key())
+SEALER = SecretSealer(Fernet.generate_key())
 IMAGE = "sha256:" + "1" * 64
 STAGE = "2" * 12
 NAME = "hub:5000/alice/app"
@@ -100,7 +100,7 @@ def _lines(*messages):
 
 @pytest.fixture
 def database(tmp_path, repository):
-    found = Database(default_url(tmp_path), Workers())
+    found = HubDatabase(make_default_url(tmp_path), Workers())
     migrate(found, [registry.PART, accounts.PART, schema.PART])
 
     def fill(connection):
@@ -124,9 +124,11 @@ def let(connection, repository_id, role):
 def build(database, tmp_path, engine, *, caching=True, who="bob"):
     """How it ended, and its log."""
     database.write_now(lambda c: sources._set(c, 1, linked_by=who))
-    rule = Rule("branch", "main", "latest", build_caching=caching)
+    rule = BuildRule("branch", "main", "latest", build_caching=caching)
     database.write_now(
-        lambda c: queue.enqueue(c, 1, Ref("branch", "main"), rule, "latest", trigger=Trigger.PUSH)
+        lambda c: queue.enqueue(
+            c, 1, SourceRef("branch", "main"), rule, "latest", trigger=Trigger.PUSH
+        )
     )
     claimed = database.write_now(queue.claim)
     folder, workers = tmp_path / "builds", Workers()

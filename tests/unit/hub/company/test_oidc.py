@@ -11,7 +11,7 @@ from sqlalchemy import select, update
 
 from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.login_tables import OIDC, outside_logins
-from sampan.hub.company.leaving import rest_the_unseen
+from sampan.hub.company.suspension import suspend_unseen
 from unit.hub.company.provider import AUTHORITY, CLIENT, SECRET, Company, query_of
 from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub, basic
 
@@ -291,7 +291,7 @@ def test_who_hasn_t_come_for_long_loses_tokens_until_they_do(hub, company):
     header = {"Authorization": basic("dan", token)}
 
     def rest(days):
-        hub.database.write_now(lambda c: rest_the_unseen(c, OIDC, days))
+        hub.database.write_now(lambda c: suspend_unseen(c, OIDC, days))
         return hub.call("GET", "/token", **header).status
 
     assert rest(30) == 200

@@ -3,10 +3,10 @@
 import pytest
 
 from sampan.hub.accounts import users
-from sampan.hub.company.people import Person, Rules, TakenByAnother, admit, make_name
+from sampan.hub.company.people import AdmissionRules, Person, TakenByAnother, admit, make_name
 from unit.hub.whole import WholeHub
 
-RULES = Rules("oidc", "name", make_accounts=True)
+RULES = AdmissionRules("oidc", "name", make_accounts=True)
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from sampan.hub.company.oidc import Provider
+from sampan.hub.company.oidc import OidcProvider
 from sampan.hub.company.people import Person
 from sampan.hub.company.settings import Oidc
 from unit.hub.company.provider import AUTHORITY, CLIENT, SECRET, Company, query_of
@@ -36,7 +36,7 @@ def _sign_in(company: Company, authority: str) -> Person:
             scopes=scopes,
             ca=authority,
         )
-        provider = Provider(settings)
+        provider = OidcProvider(settings)
         url, journey = await provider.begin(BACK)
         code = query_of(company.visit(url))["code"]
         return (await provider.finish(code, journey, BACK)).person

@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.hub.company.settings import Logins, load_logins
+from sampan.hub.company.settings import LoginSettings, load_logins
 
 MAIL = '[mail]\nserver = "smtps://mail.example.org"\nfrom = "hub@example.org"\n'
 
@@ -17,7 +17,7 @@ def test_windows_editors_and_secrets_in_files(tmp_path):
 
 
 def test_no_file_is_no_settings_unless_one_was_named(tmp_path):
-    assert load_logins(tmp_path / "none", must_exist=False) == Logins()
+    assert load_logins(tmp_path / "none", must_exist=False) == LoginSettings()
     with pytest.raises(InvalidArgument, match="no such file"):
         load_logins(tmp_path / "none")
 

@@ -7,7 +7,7 @@ import pytest
 from sqlalchemy import update
 
 from sampan.hub.accounts.login_tables import outside_logins
-from sampan.hub.logging_in import LogIns
+from sampan.hub.login_setup import LogIns
 from sampan.lib.tasks import tasks_beside
 from sampan.lib.workers import Workers
 from unit.hub.company.provider import AUTHORITY, CLIENT, SECRET, Company

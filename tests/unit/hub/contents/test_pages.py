@@ -8,10 +8,10 @@ from unittest.mock import Mock
 import pytest
 
 from sampan.errors import Unavailable
-from sampan.hub.contents import scanning
-from sampan.hub.contents.faults import KnownFaults
-from sampan.hub.contents.scanning import Scanner
-from sampan.hub.contents.searching import Inventory, Package
+from sampan.hub.contents import scanner as scanning
+from sampan.hub.contents.osv_index import KnownFaults
+from sampan.hub.contents.scanner import Scanner
+from sampan.hub.contents.search import InstalledPackage, ScanResult
 from sampan.lib.workers import Workers
 from unit.hub.contents.test_layers import STATUS, dpkg, make_layer
 from unit.hub.whole import Tool, Visitor, WholeHub
@@ -158,10 +158,10 @@ def test_rpm_packages_have_the_faults_of_their_source_too(tmp_path, name):
     (tmp_path / "report.json").write_text(report)
     faults = KnownFaults(tmp_path / "report.json", tmp_path)
     faults.refresh()
-    installed = Package("rpm", "openssl-libs", "1-1", "openssl", "3.0.7-27.el9")
-    found = faults.find(Inventory("rocky", "9.4", "", "", (installed,)))
+    installed = InstalledPackage("rpm", "openssl-libs", "1-1", "openssl", "3.0.7-27.el9")
+    found = faults.find(ScanResult("rocky", "9.4", "", "", (installed,)))
     assert [each.id for each in found.faults[installed]] == ["RL-1"]
-    red = faults.find(Inventory("rhel", "9.4", "", "", (installed,)))
+    red = faults.find(ScanResult("rhel", "9.4", "", "", (installed,)))
     assert (red.faults, red.unchecked) == ({}, ("rpm",))
 
 

@@ -2,11 +2,18 @@
 
 import pytest
 
-from sampan.hub.contents.versions import Affected, Event, Range, affects, find_fix, name_ecosystem
+from sampan.hub.contents.versions import (
+    Affected,
+    OsvEvent,
+    OsvRange,
+    find_fix,
+    is_version_affected,
+    name_ecosystem,
+)
 
 
 def report(*events, versions=()):
-    return Affected([Range("ECOSYSTEM", [Event(**each) for each in events])], list(versions))
+    return Affected([OsvRange("ECOSYSTEM", [OsvEvent(**each) for each in events])], list(versions))
 
 
 DEBIAN = report({"introduced": "0"}, {"fixed": "3.0.11-1~deb12u2"})
@@ -37,7 +44,7 @@ TWICE = report(
     ],
 )  # fmt: skip
 def test_versions(given, ecosystem, version, expected):
-    assert affects(given, ecosystem, version) is expected
+    assert is_version_affected(given, ecosystem, version) is expected
 
 
 def test_the_next_fix():

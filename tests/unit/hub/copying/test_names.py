@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.hub.copying.names import check_pair, parse_place, wants_tag
+from sampan.hub.copying.names import check_pair, is_tag_wanted, parse_place
 
 
 @pytest.mark.parametrize(
@@ -47,6 +47,6 @@ def test_a_star_stands_for_the_same_on_both_sides():
 
 
 def test_tags():
-    assert wants_tag([], "x")
-    assert wants_tag(["v*", "latest"], "latest")
-    assert not wants_tag(["v*"], "latest")
+    assert is_tag_wanted([], "x")
+    assert is_tag_wanted(["v*", "latest"], "latest")
+    assert not is_tag_wanted(["v*"], "latest")

@@ -9,7 +9,7 @@ import pytest
 from sqlalchemy import event
 
 from sampan.hub.administering import user_entry
-from sampan.hub.db.engine import Database, SharedConnections, default_url
+from sampan.hub.db.engine import HubDatabase, SharedConnections, make_default_url
 from sampan.lib.workers import Workers
 
 
@@ -41,12 +41,12 @@ def test_a_command_beside_the_server_makes_a_closed_database(tmp_path, monkeypat
 @pytest.mark.parametrize("mode", [0o644, 0o666])
 def test_one_that_was_open_is_closed_with_what_is_beside_it(tmp_path, mode):
     with umask(0o022):
-        before = Database(default_url(tmp_path), Workers())
+        before = HubDatabase(make_default_url(tmp_path), Workers())
         write(before, "CREATE TABLE x (y)")
         for path in tmp_path.glob("hub.db*"):
             path.chmod(mode)  # as it was made before
         assert len(modes(tmp_path)) == 3
-        now = Database(default_url(tmp_path), Workers())
+        now = HubDatabase(make_default_url(tmp_path), Workers())
         assert set(modes(tmp_path).values()) == {0o600}
         write(now, "INSERT INTO x VALUES (1)")
     assert set(modes(tmp_path).values()) == {0o600}
@@ -57,7 +57,7 @@ def test_one_that_was_open_is_closed_with_what_is_beside_it(tmp_path, mode):
 @pytest.mark.parametrize("is_lent", [True, False])
 def test_a_pooler_that_lends_connections_by_transaction_is_refused(tmp_path, monkeypatch, is_lent):
     """It answers two clients by one process of the server."""
-    database = Database(default_url(tmp_path), Workers(1))
+    database = HubDatabase(make_default_url(tmp_path), Workers(1))
     processes = itertools.repeat(7) if is_lent else itertools.count()
 
     def give_process(connection, _record):
@@ -65,7 +65,7 @@ def test_a_pooler_that_lends_connections_by_transaction_is_refused(tmp_path, mon
         connection.create_function("pg_backend_pid", 0, lambda: process)
 
     event.listen(database._engine, "connect", give_process)
-    monkeypatch.setattr(Database, "is_sqlite", False)
+    monkeypatch.setattr(HubDatabase, "is_sqlite", False)
     with pytest.raises(SharedConnections) if is_lent else nullcontext():
         database.check_connections()
     database.close()

@@ -7,23 +7,23 @@ from sampan.errors import InvalidArgument, Unsupported
 from sampan.hub.accounts import login_tables, users
 from sampan.hub.accounts.schema import PART as ACCOUNTS
 from sampan.hub.accounts.schema import access_tokens
-from sampan.hub.company.people import Rules, adopt_links, find_linked
-from sampan.hub.db.engine import Database, default_url
-from sampan.hub.db.migrations import NewerSchema, Part, migrate
+from sampan.hub.company.people import AdmissionRules, adopt_links, find_linked
+from sampan.hub.db.engine import HubDatabase, make_default_url
+from sampan.hub.db.migrations import NewerSchema, SchemaPart, migrate
 from sampan.hub.db.schema import PART, audit_log, former_names, namespaces
 from sampan.lib.workers import Workers
 
 
 @pytest.fixture
 def database(tmp_path):
-    found = Database(default_url(tmp_path), Workers())
+    found = HubDatabase(make_default_url(tmp_path), Workers())
     yield found
     found.close()
 
 
 def _part(*columns, steps=()):
     table = Table("things", MetaData(), Column("id", Integer, primary_key=True), *columns)
-    return Part("things", (table,), steps)
+    return SchemaPart("things", (table,), steps)
 
 
 def _columns(database):
@@ -106,9 +106,9 @@ def test_a_write_that_raises_leaves_nothing(database):
 
 def test_other_databases_are_refused():
     with pytest.raises(Unsupported):
-        Database("mysql://x/y", Workers())
+        HubDatabase("mysql://x/y", Workers())
     with pytest.raises(InvalidArgument):
-        Database("nonsense", Workers())
+        HubDatabase("nonsense", Workers())
 
 
 def check_that_links_are_kept(database):
@@ -139,13 +139,15 @@ def check_that_links_are_kept(database):
     migrate(database, [PART, ACCOUNTS])
     database.write_now(go_back)
     migrate(database, [PART, ACCOUNTS])
-    here = Rules("oidc", "never", make_accounts=True, issuer="https://id.example.org")
-    elsewhere = Rules("oidc", "never", make_accounts=True, issuer="https://other.example.org")
+    here = AdmissionRules("oidc", "never", make_accounts=True, issuer="https://id.example.org")
+    elsewhere = AdmissionRules(
+        "oidc", "never", make_accounts=True, issuer="https://other.example.org"
+    )
 
     def find(connection):
         adopt_links(connection, here, "")
         adopt_links(connection, elsewhere, "")
-        rules = (here, elsewhere, Rules("ldap", "never", make_accounts=True))
+        rules = (here, elsewhere, AdmissionRules("ldap", "never", make_accounts=True))
         return [find_linked(connection, each, "5") for each in rules]
 
     anna, nobody, bert = database.write_now(find)
@@ -187,7 +189,7 @@ def test_a_hub_of_the_first_release_gets_every_column(database):
                 if table != "access_tokens":
                     connection.exec_driver_sql(f"ALTER TABLE {table} DROP COLUMN {name}")
 
-    migrate(database, [Part(each.name, each.tables) for each in (PART, ACCOUNTS)])
+    migrate(database, [SchemaPart(each.name, each.tables) for each in (PART, ACCOUNTS)])
     database.write_now(strip)
     migrate(database, [PART, ACCOUNTS])
     found = database.read_now(columns)

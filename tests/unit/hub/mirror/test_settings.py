@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.hub.config import BadUsage, load
+from sampan.hub.config import BadHubUsage, load
 
 
 def read(*words):
@@ -23,7 +23,7 @@ def test_registries_have_a_name_and_an_address():
     "value", ["", "team", "a/b", "team=", "team=ftp://x", "reg.example:5000", "a=http://u:p@x"]
 )
 def test_what_is_no_registry_is_refused(value):
-    with pytest.raises(BadUsage, match="--mirror"):
+    with pytest.raises(BadHubUsage, match="--mirror"):
         read("--mirror", value)
 
 

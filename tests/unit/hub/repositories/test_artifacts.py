@@ -5,7 +5,7 @@ import json
 import pytest
 
 from sampan.hub.repositories import kinds
-from sampan.hub.repositories.attached import read_kinds
+from sampan.hub.repositories.attachments import read_kinds
 from unit.hub.running import CONFIG, INDEX, LAYER, MANIFEST, descriptor, digest_of
 from unit.hub.whole import Tool, Visitor
 
@@ -57,13 +57,18 @@ def test_statements_are_told_by_their_predicates():
 
 def test_commands():
     where = "hub:5000/a/b"
-    assert kinds.command(kinds.HELM, where, tag="1.0.0_2") == (
+    assert kinds.format_pull_command(kinds.HELM, where, tag="1.0.0_2") == (
         "helm pull oci://hub:5000/a/b --version 1.0.0+2"
     )
-    assert kinds.command(kinds.SIGNATURE, where, subject="sha256:1").endswith("b@sha256:1")
-    assert kinds.command(kinds.SIGNATURE, where, tag="x") == "oras pull hub:5000/a/b:x"
-    assert kinds.command(kinds.SBOM, where, digest="sha256:2") == "oras pull hub:5000/a/b@sha256:2"
-    assert kinds.command(kinds.SBOM, where, tag="1", in_index=True) == (
+    assert kinds.format_pull_command(kinds.SIGNATURE, where, subject="sha256:1").endswith(
+        "b@sha256:1"
+    )
+    assert kinds.format_pull_command(kinds.SIGNATURE, where, tag="x") == "oras pull hub:5000/a/b:x"
+    assert (
+        kinds.format_pull_command(kinds.SBOM, where, digest="sha256:2")
+        == "oras pull hub:5000/a/b@sha256:2"
+    )
+    assert kinds.format_pull_command(kinds.SBOM, where, tag="1", in_index=True) == (
         "docker buildx imagetools inspect hub:5000/a/b:1 --format '{{ json .SBOM }}'"
     )
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from sampan.hub.repositories.history import Layer, Step, history, readable
+from sampan.hub.repositories.history import HistoryLine, Layer, format_instruction, pair_with_layers
 
 LAYERS = [Layer("sha256:a", 1, "tar"), Layer("sha256:b", 2, "tar")]
 
@@ -17,10 +17,10 @@ def test_layers_go_to_the_steps_that_changed_files():
             {"created_by": "RUN /bin/sh -c make # buildkit"},
         ]
     }
-    assert history(json.dumps(config).encode(), LAYERS) == [
-        Step("ADD file:1 in /", LAYERS[0]),
-        Step('CMD ["sh"]', None),
-        Step("RUN make", LAYERS[1]),
+    assert pair_with_layers(json.dumps(config).encode(), LAYERS) == [
+        HistoryLine("ADD file:1 in /", LAYERS[0]),
+        HistoryLine('CMD ["sh"]', None),
+        HistoryLine("RUN make", LAYERS[1]),
     ]
 
 
@@ -29,9 +29,9 @@ def test_layers_go_to_the_steps_that_changed_files():
     [b"", b"{", b"[]", b"7", b'{"history": 7}', b'{"history": [7]}', b'{"history": [{}]}'],
 )
 def test_without_a_fitting_history_the_layers_alone(config):
-    assert history(config, LAYERS) == [Step("", layer) for layer in LAYERS]
+    assert pair_with_layers(config, LAYERS) == [HistoryLine("", layer) for layer in LAYERS]
 
 
 def test_readable():
-    assert readable("/bin/sh -c apt-get update") == "RUN apt-get update"
-    assert readable("COPY a b # buildkit") == "COPY a b"
+    assert format_instruction("/bin/sh -c apt-get update") == "RUN apt-get update"
+    assert format_instruction("COPY a b # buildkit") == "COPY a b"

@@ -6,7 +6,7 @@ import pytest
 from sqlalchemy import event, insert
 
 from sampan.hub.accounts import users
-from sampan.hub.accounts.users import Caller
+from sampan.hub.accounts.users import Principal
 from sampan.hub.automation.schema import build_sources
 from sampan.hub.db.schema import manifests, tags
 from sampan.hub.repositories import catalog
@@ -115,6 +115,8 @@ def test_the_api_says_what_is_built_automatically_and_its_size(hub):
     listed = alice.call("GET", "/v2/repositories/alice").json["results"]
     sizes = {each["name"]: each["storage_size"] for each in listed}
     assert sizes["plain"] == sizes["built"] > 1000
-    caller = Caller(hub.database.read_now(lambda c: users.get(c, "alice")))
-    found = hub.database.read_now(lambda c: catalog.of_account(c, caller))
-    assert hub.database.read_now(lambda c: len(catalog.automated(c, found.repositories))) == 1
+    caller = Principal(hub.database.read_now(lambda c: users.get(c, "alice")))
+    found = hub.database.read_now(lambda c: catalog.list_for_account(c, caller))
+    assert (
+        hub.database.read_now(lambda c: len(catalog.filter_automated(c, found.repositories))) == 1
+    )

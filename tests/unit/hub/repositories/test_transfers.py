@@ -2,9 +2,9 @@
 
 import pytest
 
-from sampan.hub.accounts import organisations, plans, teams, users
+from sampan.hub.accounts import organisations, quota_settings, teams, users
 from sampan.hub.accounts.permissions import Role
-from sampan.hub.accounts.standing import find_repository
+from sampan.hub.accounts.repository_access import find_repository
 from unit.hub.automation.test_handover import press
 from unit.hub.running import digest_of
 from unit.hub.whole import Tool, Visitor, WholeHub
@@ -90,9 +90,9 @@ def test_limits_are_the_new_owner_s(yard):
     assert "at most one private repository" in refused.json["message"]
     bob.call("PATCH", f"{APP}/privacy", is_private=False)
     crew = yard.database.read_now(lambda c: organisations.get(c, "crew"))
-    yard.database.write_now(lambda c: plans.set_quota(c, crew.id, 10))
+    yard.database.write_now(lambda c: quota_settings.set_quota(c, crew.id, 10))
     assert "storage quota of crew" in bob.call("PATCH", APP, namespace="crew").json["message"]
-    yard.database.write_now(lambda c: plans.set_quota(c, crew.id, 5000))
+    yard.database.write_now(lambda c: quota_settings.set_quota(c, crew.id, 5000))
     assert bob.call("PATCH", APP, namespace="crew").status == 200
     header = yard.token("repository:bob/app:pull,push", who="bob")
     layer = bytes(6000)

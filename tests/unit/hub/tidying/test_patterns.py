@@ -5,7 +5,7 @@ from fnmatch import fnmatchcase
 
 import pytest
 
-from sampan.hub.tidying.patterns import BadPattern, check_pattern, matches_any
+from sampan.hub.tidying.patterns import BadTagPattern, check_pattern, matches_any
 
 TAGS = [
     *("v1", "v1.2", "v10", "1.2.3", "3.1", "30", "dev", "latest", "1.0-RELEASE", "a", "aab", "v"),
@@ -56,7 +56,7 @@ def test_hostile_ones_end(text):
     ],
 )
 def test_what_cannot_be_meant_is_refused_with_a_hint(text, reason):
-    with pytest.raises(BadPattern) as caught:
+    with pytest.raises(BadTagPattern) as caught:
         check_pattern(text)
     assert re.search(reason, f"{caught.value.message} ({caught.value.hint})")
 
@@ -66,5 +66,5 @@ def test_what_cannot_be_meant_is_refused_with_a_hint(text, reason):
     ["", "(", ")", "a)", "[", "+", r"(a)\1", "(?=a)", "a{3,2}", "[z-a]", "a\x1b", 201 * "a"],
 )
 def test_what_is_no_pattern(text):
-    with pytest.raises(BadPattern):
+    with pytest.raises(BadTagPattern):
         check_pattern(text)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.hub.tidying.retention import DAY_NS, BadRule, Known, Retention, check, decide
+from sampan.hub.tidying.retention import DAY_NS, BadTagRule, Known, Retention, check, decide
 
 NOW = 1000 * DAY_NS
 IMAGE, OTHER, CHILD = (f"sha256:{64 * letter}" for letter in "abc")
@@ -40,7 +40,7 @@ def test_signatures_go_with_their_image():
 
 def test_a_rule_that_keeps_nothing_is_none():
     for rule in (Retention(), Retention(keep=("v1",)), Retention(newest=0)):
-        with pytest.raises(BadRule):
+        with pytest.raises(BadTagRule):
             check(rule)
 
 

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from sampan.hub.accounts.plans import Plan
+from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.ruling import rules_entry
 from sampan.hub.tidying import rules
 from sampan.hub.tidying.tidier import Tidier
@@ -66,7 +66,7 @@ def test_retention_is_previewed_and_applied(harbour, alice):
     assert alice.call("PUT", "/v2/namespaces/alice/retention", newest=3).status == 200
     assert alice.call("GET", place).json == {"retention": {"newest": 3}, "is_inherited": True}
     assert alice.call("PUT", place, newest=2, keep=["v0"]).status == 200
-    tidier = Tidier(harbour.database, Plan())
+    tidier = Tidier(harbour.database, DefaultQuotas())
     assert tidier.apply("alice/many") == {"alice/many": ["v1"]}
     assert names(harbour, alice, "alice/many") == ["v0", "v2", "v3"]
     for path in (place, "/v2/namespaces/alice/retention"):
@@ -82,14 +82,14 @@ def test_library_has_a_rule_before_its_first_push(harbour):
     assert root.call("PUT", "/v2/namespaces/library/retention", newest=1).status == 200
     for number in range(2):
         harbour.push("fresh", f"v{number}", who="root-admin", layer=bytes([number]))
-    assert Tidier(harbour.database, Plan()).apply("library") == {"library/fresh": ["v0"]}
+    assert Tidier(harbour.database, DefaultQuotas()).apply("library") == {"library/fresh": ["v0"]}
     assert root.call("DELETE", "/v2/namespaces/library/retention").status == 204
     assert root.call("PUT", "/v2/namespaces/nowhere/retention", newest=1).status == 403
 
 
 def rules_of(hub):
     def work(connection):
-        return rules.immutable_of(connection, find_id(connection, "alice/paged"))
+        return rules.read_immutable(connection, find_id(connection, "alice/paged"))
 
     return hub.database.read_now(work)
 

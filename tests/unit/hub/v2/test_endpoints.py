@@ -7,7 +7,7 @@ from sqlalchemy import select
 
 from sampan.errors import Denied
 from sampan.hub.db.schema import push_events, repositories, tags, uploads
-from sampan.hub.v2.access import AllowAll, Challenged, Identity
+from sampan.hub.v2.access import AllowAll, Challenged, RegistryCaller
 from unit.hub.running import INDEX, MANIFEST, RunningRegistry, digest_of
 
 BLOB = bytes(range(256)) * 100
@@ -92,7 +92,7 @@ class _Members(AllowAll):
             raise Challenged('Basic realm="hub"')
         if action != "pull" and not repository.startswith("mine/"):
             raise Denied("requested access to the resource is denied")
-        return Identity("me")
+        return RegistryCaller("me")
 
     async def may_list(self, request, repositories):
         return frozenset(each for each in repositories if not each.startswith("secret/"))

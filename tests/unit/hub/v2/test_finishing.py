@@ -5,7 +5,7 @@ import pytest
 from sampan.errors import Unavailable
 from sampan.hub.storage.filesystem import FilesystemDriver
 from sampan.hub.v2.errors import UploadInvalid, UploadUnknown
-from sampan.hub.v2.session import Session
+from sampan.hub.v2.session import BlobUpload
 from unit.hub.running import RunningRegistry, digest_of
 
 CONTENT = b"what was checked" * 50
@@ -70,7 +70,7 @@ def test_finishing_again_after_a_failure_before_the_put(hub):
 
 
 def test_a_checked_session_belongs_to_nobody_else(tmp_path):
-    session = Session("id", 1, tmp_path / "id")
+    session = BlobUpload("id", 1, tmp_path / "id")
     owner = session.take()
     session.append(owner, CONTENT)
     session.check(owner, digest_of(CONTENT))

@@ -1,23 +1,23 @@
 import pytest
 
 from sampan.hub.v2.errors import NameInvalid, PageUnknown
-from sampan.hub.v2.names import Resource, canonical, check_name, parse_path, split
+from sampan.hub.v2.names import RegistryResource, canonicalize, check_name, parse_path, split
 
 DIGEST = "sha256:" + 64 * "a"
 
 PATHS = [
-    ("/v2", Resource.BASE, "", ""),
-    ("/v2/", Resource.BASE, "", ""),
-    ("/v2/_catalog", Resource.CATALOG, "", ""),
-    ("/v2/a/b/blobs/uploads/", Resource.UPLOADS, "a/b", ""),
-    ("/v2/a/b/blobs/uploads", Resource.UPLOADS, "a/b", ""),
-    ("/v2/a/b/blobs/uploads/id", Resource.UPLOAD, "a/b", "id"),
-    (f"/v2/a/blobs/{DIGEST}", Resource.BLOB, "a", DIGEST),
-    ("/v2/a/manifests/latest", Resource.MANIFEST, "a", "latest"),
-    (f"/v2/a/referrers/{DIGEST}", Resource.REFERRERS, "a", DIGEST),
-    ("/v2/a/tags/list", Resource.TAGS, "a", ""),
-    ("/v2/tags/list/tags/list", Resource.TAGS, "tags/list", ""),
-    ("/v2/blobs/uploads/manifests/uploads", Resource.MANIFEST, "blobs/uploads", "uploads"),
+    ("/v2", RegistryResource.BASE, "", ""),
+    ("/v2/", RegistryResource.BASE, "", ""),
+    ("/v2/_catalog", RegistryResource.CATALOG, "", ""),
+    ("/v2/a/b/blobs/uploads/", RegistryResource.UPLOADS, "a/b", ""),
+    ("/v2/a/b/blobs/uploads", RegistryResource.UPLOADS, "a/b", ""),
+    ("/v2/a/b/blobs/uploads/id", RegistryResource.UPLOAD, "a/b", "id"),
+    (f"/v2/a/blobs/{DIGEST}", RegistryResource.BLOB, "a", DIGEST),
+    ("/v2/a/manifests/latest", RegistryResource.MANIFEST, "a", "latest"),
+    (f"/v2/a/referrers/{DIGEST}", RegistryResource.REFERRERS, "a", DIGEST),
+    ("/v2/a/tags/list", RegistryResource.TAGS, "a", ""),
+    ("/v2/tags/list/tags/list", RegistryResource.TAGS, "tags/list", ""),
+    ("/v2/blobs/uploads/manifests/uploads", RegistryResource.MANIFEST, "blobs/uploads", "uploads"),
 ]
 
 
@@ -52,6 +52,6 @@ def test_hostile_name_is_read_quickly():
 
 
 def test_canonical_names_have_a_namespace():
-    assert canonical("busybox") == "library/busybox"
-    assert canonical("a/b/c") == "a/b/c"
+    assert canonicalize("busybox") == "library/busybox"
+    assert canonicalize("a/b/c") == "a/b/c"
     assert split("a/b/c") == ("a", "b/c")

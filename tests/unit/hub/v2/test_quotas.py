@@ -8,8 +8,8 @@ import time
 import pytest
 from sqlalchemy import func, select
 
-from sampan.hub.accounts import plans
-from sampan.hub.accounts.plans import Plan
+from sampan.hub.accounts import quota_settings
+from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.db.schema import blobs, namespaces, repositories, uploads
 from sampan.hub.v2.quotas import IDLE_S
 from unit.hub.running import LEASE_S, MANIFEST, RunningRegistry, digest_of
@@ -19,7 +19,7 @@ QUOTA = 40_000
 
 @pytest.fixture
 def hub(tmp_path):
-    with RunningRegistry(tmp_path, plan=Plan(organisation_bytes=QUOTA)) as running:
+    with RunningRegistry(tmp_path, plan=DefaultQuotas(organisation_bytes=QUOTA)) as running:
         yield running
 
 
@@ -29,7 +29,9 @@ def _count(hub, table):
 
 
 def _used(hub, name="team"):
-    return hub.database.read_now(lambda connection: plans.used_bytes(connection, name))
+    return hub.database.read_now(
+        lambda connection: quota_settings.count_used_bytes(connection, name)
+    )
 
 
 def _nothing_is_left(hub, *, kept=0):
@@ -77,7 +79,7 @@ def test_uploads_under_way_count_also_over_a_restart(hub, tmp_path):
     assert hub.call("PATCH", second, os.urandom(2000)).status == 403
     third = hub.start("team/other")
     hub.__exit__()
-    with RunningRegistry(tmp_path, plan=Plan(organisation_bytes=QUOTA)) as again:
+    with RunningRegistry(tmp_path, plan=DefaultQuotas(organisation_bytes=QUOTA)) as again:
         assert again.call("PATCH", third, os.urandom(2000)).status == 403
         assert again.call("DELETE", first).status == 204
         content = os.urandom(2000)
@@ -109,7 +111,7 @@ def test_manifests_count_and_what_is_there_may_be_tagged_again(hub):
     assert (answer.status, answer.code) == (403, "DENIED")
     assert hub.call("GET", "/v2/team/app/manifests/2").status == 404
     hub.database.write_now(
-        lambda connection: plans.set_quota(
+        lambda connection: quota_settings.set_quota(
             connection, connection.execute(select(namespaces.c.id)).scalar_one(), 10
         )
     )
@@ -122,9 +124,11 @@ def test_a_namespace_s_own_quota_goes_before_the_plan(hub):
     team = hub.database.read_now(
         lambda connection: connection.execute(select(namespaces.c.id)).scalar_one()
     )
-    hub.database.write_now(lambda connection: plans.set_quota(connection, team, plans.UNLIMITED))
+    hub.database.write_now(
+        lambda connection: quota_settings.set_quota(connection, team, quota_settings.UNLIMITED)
+    )
     hub.push_blob(os.urandom(QUOTA * 2))
-    hub.database.write_now(lambda connection: plans.set_quota(connection, team, None))
+    hub.database.write_now(lambda connection: quota_settings.set_quota(connection, team, None))
     content = b"one more"
     path = f"/v2/team/app/blobs/uploads/?digest={digest_of(content)}"
     assert hub.call("POST", path, content).status == 403

@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from sampan.hub.accounts import plans
-from sampan.hub.accounts.plans import Plan
+from sampan.hub.accounts import quota_settings
+from sampan.hub.accounts.quota_settings import DefaultQuotas
 from unit.hub.running import INDEX, LEASE_S, MANIFEST, RunningRegistry, descriptor, digest_of
 
 QUOTA = 40_000
@@ -17,12 +17,14 @@ SMALL = 2_000  # more than what manifests and configs take
 
 @pytest.fixture
 def hub(tmp_path):
-    with RunningRegistry(tmp_path, plan=Plan(organisation_bytes=QUOTA)) as running:
+    with RunningRegistry(tmp_path, plan=DefaultQuotas(organisation_bytes=QUOTA)) as running:
         yield running
 
 
 def _used(hub):
-    return hub.database.read_now(lambda connection: plans.used_bytes(connection, "team"))
+    return hub.database.read_now(
+        lambda connection: quota_settings.count_used_bytes(connection, "team")
+    )
 
 
 def _delete(hub, reference, name="team/app"):

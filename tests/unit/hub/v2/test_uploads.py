@@ -7,15 +7,15 @@ from types import SimpleNamespace
 
 import pytest
 
+from sampan.hub.v2.disk_reserve import RESERVE_BYTES
 from sampan.hub.v2.errors import DigestInvalid, UploadInvalid
-from sampan.hub.v2.room import RESERVE_BYTES
-from sampan.hub.v2.session import Session
+from sampan.hub.v2.session import BlobUpload
 from unit.hub.running import digest_of
 
 
 @pytest.fixture
 def session(tmp_path):
-    found = Session("id", 1, tmp_path / "id")
+    found = BlobUpload("id", 1, tmp_path / "id")
     yield found
     found.remove()
 
@@ -46,7 +46,7 @@ def test_a_later_request_takes_over(session):
 
 def test_a_session_that_is_met_again_is_hashed_anew(session, tmp_path):
     session.append(session.take(), b"before ")
-    again = Session("id", 1, tmp_path / "id")
+    again = BlobUpload("id", 1, tmp_path / "id")
     owner = again.take()
     assert again.size == 7
     again.append(owner, b"after")

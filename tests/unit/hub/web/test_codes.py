@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from cryptography.fernet import Fernet
 
-from sampan.hub.accounts.codes import STEP_S, make_totp
-from sampan.hub.automation.sealing import Sealer
+from sampan.hub.accounts.two_factor import STEP_S, make_totp
+from sampan.hub.automation.sealing import SecretSealer
 from unit.hub.whole import PASSWORD, Tool, Visitor, basic
 
 
@@ -125,7 +125,7 @@ def test_secrets_are_sealed_in_the_database(harbour, guarded):
 def test_recovery_codes_let_in_after_the_loss_of_the_sealing_key(harbour, guarded):
     name, _, phone, recovery = guarded
     known = harbour.services.second_step.codes
-    kept, known._sealer = known._sealer, Sealer(Fernet.generate_key())
+    kept, known._sealer = known._sealer, SecretSealer(Fernet.generate_key())
     try:
         for code, status in ((phone.code(), 401), (recovery[2], 200)):
             found = _sign_in(harbour, name)

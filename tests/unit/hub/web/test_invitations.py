@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from sampan.hub.accounts import codes, organisations, users
-from sampan.hub.accounts.codes import make_totp
+from sampan.hub.accounts import organisations, two_factor, users
 from sampan.hub.accounts.permissions import OrgRole
+from sampan.hub.accounts.two_factor import make_totp
 from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub, basic
 
 
@@ -150,8 +150,8 @@ def test_an_administrator_helps_who_can_t_sign_in(harbour):
     assert eve.open("/admin/users/lost").status == 403
     eve.open("/settings")
     assert eve.send("/admin/users/lost/password", new_password="brand-New-2").status == 403
-    with pytest.raises(codes.NoCodes):
-        harbour.database.write_now(lambda c: codes.turn_off(c, users.get(c, "lost")))
+    with pytest.raises(two_factor.NoCodes):
+        harbour.database.write_now(lambda c: two_factor.turn_off(c, users.get(c, "lost")))
 
 
 def _invite(tool: Tool, org: str, email: str, role: str = "owner") -> str:

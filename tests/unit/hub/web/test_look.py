@@ -6,13 +6,13 @@ from graphlib import TopologicalSorter
 from pathlib import Path
 
 import sampan.hub
-from sampan.hub.web.pages import static_file
+from sampan.hub.web.pages import read_static_file
 
 HUB = Path(sampan.hub.__file__).parent
 
 
 def test_every_colour_is_said_once():
-    style = (static_file("hub.css") or b"").decode()
+    style = (read_static_file("hub.css") or b"").decode()
     defined = re.findall(r"^ *(--[\w-]+):", style, re.MULTILINE)
     assert len(defined) == len(set(defined)) > 20
     used = set(re.findall(r"var\((--[\w-]+)\)", style))

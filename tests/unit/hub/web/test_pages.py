@@ -5,8 +5,8 @@ import re
 import pytest
 
 from sampan.hub.accounts import users
-from sampan.hub.web.pages import Pages, ago, count_text, size_text
-from sampan.hub.web.visit import local_path
+from sampan.hub.web.pages import Pages, count_text, format_age, format_size
+from sampan.hub.web.visit import keep_local_path
 from unit.hub.whole import PASSWORD, Visitor, WholeHub
 
 
@@ -355,7 +355,7 @@ def test_the_theme_is_remembered(harbour):
     ],
 )
 def test_redirects_stay_here(given, path):
-    assert local_path(given) == path
+    assert keep_local_path(given) == path
 
 
 @pytest.mark.parametrize(
@@ -389,9 +389,9 @@ def test_markdown():
 
 
 def test_small_words():
-    assert [size_text(n) for n in (0, 999, 1500, 4157326, 10**13)] == [
+    assert [format_size(n) for n in (0, 999, 1500, 4157326, 10**13)] == [
         *("0 B", "999 B", "1.5 kB", "4.2 MB", "10.0 TB")
     ]
     assert [count_text(n) for n in (7, 1200, 3_400_000)] == ["7", "1.2K", "3.4M"]
-    assert ago(None) == "never"
-    assert ago(1) != ago(None)
+    assert format_age(None) == "never"
+    assert format_age(1) != format_age(None)

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from sampan.errors import InvalidArgument
 from sampan.hub.automation.addresses import AddressGuard
-from sampan.hub.automation.builds.remotes import BadRemote, Remote, parse_remote
-from sampan.hub.automation.builds.rules import Ref
+from sampan.hub.automation.builds.remotes import BadGitUrl, GitRemote, parse_remote
+from sampan.hub.automation.builds.rules import SourceRef
 from sampan.lib.dataclass import dataclass
 from sampan.lib.git import Git, GitFailed
 from sampan.lib.urlsecrets import hide_credentials
@@ -33,7 +33,7 @@ _SUBMODULES_MOST = 50
 
 
 class RefGone(InvalidArgument):
-    def __init__(self, ref: Ref) -> None:
+    def __init__(self, ref: SourceRef) -> None:
         super().__init__(f"the source has no {ref.kind} {ref.name}")
 
 
@@ -43,7 +43,7 @@ class TooDeep(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True)
-class Tree:
+class CheckedOutTree:
     path: Path
     commit: str
 
@@ -57,7 +57,7 @@ class Checkout:
     known_hosts: Path
     workers: Workers
 
-    async def refs(self, remote: Remote, scratch: Path, *, key: str) -> dict[str, str]:
+    async def refs(self, remote: GitRemote, scratch: Path, *, key: str) -> dict[str, str]:
         """Return the commits of all branches and tags. Raises GitFailed, AddressRefused,
         HostUnknown.
         """
@@ -71,7 +71,9 @@ class Checkout:
                 found[peeled] = commit
         return found
 
-    async def tree(self, remote: Remote, ref: Ref, scratch: Path, *, key: str) -> Tree:
+    async def tree(
+        self, remote: GitRemote, ref: SourceRef, scratch: Path, *, key: str
+    ) -> CheckedOutTree:
         """Check out `ref` with its submodules. Raises GitFailed, RefGone, AddressRefused,
         HostUnknown.
         """
@@ -90,9 +92,9 @@ class Checkout:
         commit = (await git.run("rev-parse", "HEAD")).strip()
         await self._fetch_submodules(remote, tree, scratch, key, depth=0)
         await self.workers.run(_remove_git_folders, tree)
-        return Tree(tree, commit)
+        return CheckedOutTree(tree, commit)
 
-    async def _make_git(self, remote: Remote, folder: Path, scratch: Path, key: str) -> Git:
+    async def _make_git(self, remote: GitRemote, folder: Path, scratch: Path, key: str) -> Git:
         """Prepare a git that can reach this remote and nothing else."""
         home = scratch / "home"
         await self.workers.run(_prepare, home, key)
@@ -113,7 +115,7 @@ class Checkout:
             ssh_command=self._make_ssh_command(remote, address, home if key else None),
         )
 
-    def _make_ssh_command(self, remote: Remote, address: str, home: Path | None) -> str:
+    def _make_ssh_command(self, remote: GitRemote, address: str, home: Path | None) -> str:
         words = [
             *("ssh", "-F", "/dev/null", "-oBatchMode=yes", "-oStrictHostKeyChecking=accept-new"),
             *(f"-oUserKnownHostsFile={self.known_hosts}", f"-oHostName={address}"),
@@ -129,7 +131,7 @@ class Checkout:
         return " ".join("'" + word.replace("'", "'\\''") + "'" for word in words)
 
     async def _fetch_submodules(
-        self, parent: Remote, tree: Path, scratch: Path, key: str, *, depth: int
+        self, parent: GitRemote, tree: Path, scratch: Path, key: str, *, depth: int
     ) -> None:
         if not (tree / ".gitmodules").is_file():
             return
@@ -154,12 +156,12 @@ class Checkout:
             await _run_shallow(git, "submodule", "--quiet", "update", last=only)
             await self._fetch_submodules(remote, tree / place, scratch, key, depth=depth + 1)
 
-    def _parse_submodule(self, url: str) -> Remote:
+    def _parse_submodule(self, url: str) -> GitRemote:
         try:
             return parse_remote(url, self.folders)
-        except BadRemote as error:
+        except BadGitUrl as error:
             shown = hide_credentials(url)
-            raise BadRemote(f"submodule {shown}: {error.message}") from error
+            raise BadGitUrl(f"submodule {shown}: {error.message}") from error
 
 
 async def _run_shallow(git: Git, *arguments: str, last: tuple[str, ...]) -> None:
@@ -172,7 +174,7 @@ async def _run_shallow(git: Git, *arguments: str, last: tuple[str, ...]) -> None
         await git.run(*arguments, *last)
 
 
-def _name_host_key(remote: Remote) -> str:
+def _name_host_key(remote: GitRemote) -> str:
     """Return the server's name as ssh writes it in known_hosts, with its port."""
     return remote.host if remote.port == SSH_PORT else f"[{remote.host}]:{remote.port}"
 

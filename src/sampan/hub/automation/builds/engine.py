@@ -62,7 +62,7 @@ class Engine:
     def __init__(self, address: str, *, tls_folder: Path | None = None) -> None:
         parts = urlsplit(address)
         self._path = parts.path if parts.scheme == "unix" else ""
-        self._tls = _tls(tls_folder) if tls_folder else None
+        self._tls = _make_tls_context(tls_folder) if tls_folder else None
         if self._path:
             self._base = "http://engine"
         elif parts.scheme in {"tcp", "http", "https"} and parts.hostname:
@@ -198,7 +198,7 @@ def _encode_header(value: object) -> str:
     return base64.urlsafe_b64encode(msgspec.json.encode(value)).decode()
 
 
-def _tls(folder: Path) -> ssl.SSLContext:
+def _make_tls_context(folder: Path) -> ssl.SSLContext:
     """Raises InvalidArgument."""
     try:
         context = client_context(folder / "ca.pem")

@@ -20,11 +20,11 @@ from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.checkout import Checkout
 from sampan.hub.automation.builds.queue import Trigger
 from sampan.hub.automation.builds.remotes import parse_remote
-from sampan.hub.automation.builds.rules import Ref, matches, parse_ref
-from sampan.hub.automation.builds.sources import Source
+from sampan.hub.automation.builds.rules import SourceRef, list_matches, parse_ref
+from sampan.hub.automation.builds.sources import GitBuildSource
 from sampan.hub.automation.rights import find_lost_right
-from sampan.hub.automation.sealing import Sealer
-from sampan.hub.db.engine import Database
+from sampan.hub.automation.sealing import SecretSealer
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.tasks import TaskGroup, repeat
 
 log = logging.getLogger(__name__)
@@ -36,7 +36,7 @@ PER_HOST = 4
 
 
 def enqueue_matching(
-    connection: Connection, repository_id: int, ref: Ref, commit: str, trigger: Trigger
+    connection: Connection, repository_id: int, ref: SourceRef, commit: str, trigger: Trigger
 ) -> list[int]:
     """Queue a build for each automatic rule that matches the ref, and return the ids.
 
@@ -45,7 +45,7 @@ def enqueue_matching(
     rules = [each for each in sources.list_rules(connection, repository_id) if each.autobuild]
     return [
         queue.enqueue(connection, repository_id, ref, rule, tag, trigger=trigger, commit=commit)
-        for rule, tag in matches(rules, ref)
+        for rule, tag in list_matches(rules, ref)
         if trigger is not Trigger.POLL
         or not queue.is_newest(connection, repository_id, ref, rule, tag, commit=commit)
     ]
@@ -55,8 +55,8 @@ class Poller:
     def __init__(
         self,
         *,
-        database: Database,
-        sealer: Sealer,
+        database: HubDatabase,
+        sealer: SecretSealer,
         checkout: Checkout,
         scratch: Path,
         folders: tuple[Path, ...],
@@ -88,7 +88,7 @@ class Poller:
                 self._busy.add(source.repository_id)
                 tasks.create_task(self._poll_once(source))
 
-    async def _poll_once(self, source: Source) -> None:
+    async def _poll_once(self, source: GitBuildSource) -> None:
         try:
             await self._poll(source)
         except Exception:  # the boundary of the task: the source stays due
@@ -96,7 +96,7 @@ class Poller:
         finally:
             self._busy.discard(source.repository_id)
 
-    async def _poll(self, source: Source) -> None:
+    async def _poll(self, source: GitBuildSource) -> None:
         error, refs = "", {}
         try:
             refs = await self._fetch_refs(source)
@@ -118,7 +118,7 @@ class Poller:
         if await self._database.write(work):
             self._queued()
 
-    async def _fetch_refs(self, source: Source) -> dict[str, str]:
+    async def _fetch_refs(self, source: GitBuildSource) -> dict[str, str]:
         remote = parse_remote(source.url, self._folders)
         key = self._sealer.open(source.deploy_key) if source.deploy_key else ""
         host = self._hosts.setdefault(remote.host, asyncio.Semaphore(PER_HOST))
@@ -129,7 +129,7 @@ class Poller:
 
 def _compare(connection: Connection, repository_id: int, refs: dict[str, str]) -> list[int]:
     """Store the source's refs, queue builds for those that moved, and return their ids."""
-    known = sources.known_refs(connection, repository_id)
+    known = sources.read_known_refs(connection, repository_id)
     if refs != known:
         sources.set_refs(connection, repository_id, refs)
     made: list[int] = []

@@ -17,7 +17,7 @@ from enum import StrEnum
 from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import Conflict, NotFound
-from sampan.hub.automation.builds.rules import Ref, Rule
+from sampan.hub.automation.builds.rules import BuildRule, SourceRef
 from sampan.hub.automation.schema import builds
 from sampan.hub.db.rows import list_page, make_record
 from sampan.lib.dataclass import dataclass
@@ -27,7 +27,7 @@ KEPT = 100  # ended builds per repository
 _REASON_MOST = 1024  # of its end: programs say last what was wrong; the log has all
 
 
-class State(StrEnum):
+class BuildStatus(StrEnum):
     PENDING = "pending"
     RUNNING = "in progress"
     SUCCESS = "success"
@@ -36,7 +36,7 @@ class State(StrEnum):
     CANCELLED = "cancelled"
 
 
-OPEN = (State.PENDING, State.RUNNING)
+OPEN = (BuildStatus.PENDING, BuildStatus.RUNNING)
 
 
 class Trigger(StrEnum):
@@ -46,7 +46,7 @@ class Trigger(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Build:
+class AutomatedBuild:
     id: int
     repository_id: int
     trigger: str
@@ -68,8 +68,8 @@ class Build:
     finished_ns: int | None
 
     @property
-    def ref(self) -> Ref:
-        return Ref(self.source_type, self.source_ref)
+    def ref(self) -> SourceRef:
+        return SourceRef(self.source_type, self.source_ref)
 
     @property
     def is_open(self) -> bool:
@@ -89,8 +89,8 @@ class BuildEnded(Conflict):
 def enqueue(
     connection: Connection,
     repository_id: int,
-    ref: Ref,
-    rule: Rule,
+    ref: SourceRef,
+    rule: BuildRule,
     tag: str,
     *,
     trigger: Trigger,
@@ -101,7 +101,7 @@ def enqueue(
     waiting = connection.execute(
         select(builds.c.id).where(
             builds.c.repository_id == repository_id,
-            builds.c.state == State.PENDING,
+            builds.c.state == BuildStatus.PENDING,
             builds.c.source_type == ref.kind,
             builds.c.source_ref == ref.name,
             builds.c.tag == tag,
@@ -126,7 +126,7 @@ def enqueue(
             dockerfile=rule.dockerfile,
             build_context=rule.build_context,
             build_caching=rule.build_caching,
-            state=State.PENDING.value,
+            state=BuildStatus.PENDING.value,
             created_ns=time.time_ns(),
         )
     ).inserted_primary_key
@@ -136,12 +136,18 @@ def enqueue(
 
 
 def is_newest(
-    connection: Connection, repository_id: int, ref: Ref, rule: Rule, tag: str, *, commit: str
+    connection: Connection,
+    repository_id: int,
+    ref: SourceRef,
+    rule: BuildRule,
+    tag: str,
+    *,
+    commit: str,
 ) -> bool:
     """Return whether the tag's newest build is of this commit by this rule, and didn't fail."""
     mine = (builds.c.repository_id == repository_id) & (builds.c.tag == tag)
     row = connection.execute(select(builds).where(mine).order_by(builds.c.id.desc())).first()
-    if row is None or row.state not in (*OPEN, State.SUCCESS):
+    if row is None or row.state not in (*OPEN, BuildStatus.SUCCESS):
         return False
     made = (row.source_type, row.source_ref, row.dockerfile, row.build_context, row.commit)
     return made == (ref.kind, ref.name, rule.dockerfile, rule.build_context, commit[:64])
@@ -157,19 +163,19 @@ def _prune(connection: Connection, repository_id: int) -> None:
     connection.execute(delete(builds).where(builds.c.id.in_(ended)))
 
 
-def claim(connection: Connection) -> Build | None:
+def claim(connection: Connection) -> AutomatedBuild | None:
     """Mark the oldest build that may run now as running, and return it."""
     rows = connection.execute(
         select(builds).where(builds.c.state.in_(OPEN)).order_by(builds.c.id)
     ).all()
-    busy = {(row.repository_id, row.tag) for row in rows if row.state == State.RUNNING}
+    busy = {(row.repository_id, row.tag) for row in rows if row.state == BuildStatus.RUNNING}
     for row in rows:
-        if row.state == State.PENDING and (row.repository_id, row.tag) not in busy:
+        if row.state == BuildStatus.PENDING and (row.repository_id, row.tag) not in busy:
             connection.execute(
                 update(builds)
                 .where(builds.c.id == row.id)
                 .values(
-                    state=State.RUNNING.value,
+                    state=BuildStatus.RUNNING.value,
                     attempts=row.attempts + 1,
                     started_ns=time.time_ns(),
                 )
@@ -179,22 +185,26 @@ def claim(connection: Connection) -> Build | None:
 
 
 def has_pending(connection: Connection) -> bool:
-    query = select(builds.c.id).where(builds.c.state == State.PENDING).limit(1)
+    query = select(builds.c.id).where(builds.c.state == BuildStatus.PENDING).limit(1)
     return connection.execute(query).first() is not None
 
 
-def recover(connection: Connection) -> list[Build]:
+def recover(connection: Connection) -> list[AutomatedBuild]:
     """Requeue or end the builds that ran when the hub stopped; return the requeued ones."""
     again = []
-    for row in connection.execute(select(builds).where(builds.c.state == State.RUNNING)).all():
-        found = make_record(Build, row)
+    for row in connection.execute(
+        select(builds).where(builds.c.state == BuildStatus.RUNNING)
+    ).all():
+        found = make_record(AutomatedBuild, row)
         if found.cancel_requested:
-            finish(connection, found.id, State.CANCELLED, "cancelled")
+            finish(connection, found.id, BuildStatus.CANCELLED, "cancelled")
         elif found.attempts >= ATTEMPTS:
-            finish(connection, found.id, State.ERROR, f"cut off {ATTEMPTS} times")
+            finish(connection, found.id, BuildStatus.ERROR, f"cut off {ATTEMPTS} times")
         else:
             connection.execute(
-                update(builds).where(builds.c.id == found.id).values(state=State.PENDING.value)
+                update(builds)
+                .where(builds.c.id == found.id)
+                .values(state=BuildStatus.PENDING.value)
             )
             again.append(found)
     return again
@@ -205,7 +215,7 @@ def note_commit(connection: Connection, build_id: int, commit: str) -> None:
 
 
 def finish(
-    connection: Connection, build_id: int, state: State, reason: str = "", *, digest: str = ""
+    connection: Connection, build_id: int, state: BuildStatus, reason: str = "", *, digest: str = ""
 ) -> None:
     """Record a build's end, unless it has ended already."""
     connection.execute(
@@ -220,22 +230,24 @@ def finish(
     )
 
 
-def request_cancel(connection: Connection, found: Build) -> None:
+def request_cancel(connection: Connection, found: AutomatedBuild) -> None:
     """Cancel a waiting build, or flag a running one for its runner. Raises BuildEnded."""
     if not found.is_open:
         raise BuildEnded(found.state)
     connection.execute(update(builds).where(builds.c.id == found.id).values(cancel_requested=True))
-    if found.state == State.PENDING:
-        finish(connection, found.id, State.CANCELLED, "cancelled before it began")
+    if found.state == BuildStatus.PENDING:
+        finish(connection, found.id, BuildStatus.CANCELLED, "cancelled before it began")
 
 
 def list_unwanted(connection: Connection) -> Sequence[int]:
     """Return the ids of running builds that somebody has cancelled."""
-    query = select(builds.c.id).where(builds.c.state == State.RUNNING, builds.c.cancel_requested)
+    query = select(builds.c.id).where(
+        builds.c.state == BuildStatus.RUNNING, builds.c.cancel_requested
+    )
     return connection.execute(query).scalars().all()
 
 
-def get(connection: Connection, build_id: int, repository_id: int | None = None) -> Build:
+def get(connection: Connection, build_id: int, repository_id: int | None = None) -> AutomatedBuild:
     """Raises BuildNotFound, also for another repository's build."""
     query = select(builds).where(builds.c.id == build_id)
     if repository_id is not None:
@@ -243,16 +255,16 @@ def get(connection: Connection, build_id: int, repository_id: int | None = None)
     row = connection.execute(query).first()
     if row is None:
         raise BuildNotFound
-    return make_record(Build, row)
+    return make_record(AutomatedBuild, row)
 
 
 def list_builds(
     connection: Connection, repository_id: int, *, limit: int = 20, offset: int = 0
-) -> tuple[list[Build], int]:
+) -> tuple[list[AutomatedBuild], int]:
     """Return one page of builds, newest first, and the number of all."""
     query = select(builds).where(builds.c.repository_id == repository_id)
-    return list_page(connection, Build, query.order_by(builds.c.id.desc()), limit, offset)
+    return list_page(connection, AutomatedBuild, query.order_by(builds.c.id.desc()), limit, offset)
 
 
-def known_ids(connection: Connection, ids: Sequence[int]) -> set[int]:
+def filter_known_ids(connection: Connection, ids: Sequence[int]) -> set[int]:
     return set(connection.execute(select(builds.c.id).where(builds.c.id.in_(ids))).scalars())

@@ -21,12 +21,12 @@ _PORTS = {"http": 80, "https": 443, "ssh": 22}
 _URL_MOST = 1024
 
 
-class BadRemote(InvalidArgument):
+class BadGitUrl(InvalidArgument):
     pass
 
 
 @dataclass(frozen=True, slots=True)
-class Remote:
+class GitRemote:
     """A checked address: `url` is passed to git; `host` is empty for a local path."""
 
     url: str
@@ -36,42 +36,42 @@ class Remote:
     path: str = ""
 
 
-def parse_remote(text: str, folders: Sequence[Path] = ()) -> Remote:
+def parse_remote(text: str, folders: Sequence[Path] = ()) -> GitRemote:
     """Check a git address; file URLs must lie below one of `folders`. Raises BadRemote."""
     text = text.strip()
     if not text or len(text) > _URL_MOST or not text.isprintable() or " " in text:
-        raise BadRemote("the source must be a URL without blanks")
+        raise BadGitUrl("the source must be a URL without blanks")
     scp = _SCP.fullmatch(text)
     if scp and "://" not in text:
         path = scp[3] if scp[3].startswith("/") else "/" + scp[3]
         text = f"ssh://{scp[1]}{scp[2]}{path}" if scp[3].startswith(("/", "~")) else text
-        return Remote(text, "ssh", scp[2], 22, path)
+        return GitRemote(text, "ssh", scp[2], 22, path)
     try:
         parts = urlsplit(text)
         host, port = parts.hostname or "", parts.port
     except ValueError as error:
-        raise BadRemote(f"the source isn't a URL: {error}") from error
+        raise BadGitUrl(f"the source isn't a URL: {error}") from error
     if parts.scheme == "file":
         if parts.netloc or parts.query or parts.fragment:  # git takes all of them for the path
-            raise BadRemote("a file URL is file:///path")
+            raise BadGitUrl("a file URL is file:///path")
         place = _resolve_within(unquote(parts.path), folders)
-        return Remote(f"file://{quote(place)}", "file", path=place)
+        return GitRemote(f"file://{quote(place)}", "file", path=place)
     if parts.scheme not in _PORTS or not _HOST.fullmatch(host):
-        raise BadRemote("the source must be an https, ssh or file URL, or git@host:path")
+        raise BadGitUrl("the source must be an https, ssh or file URL, or git@host:path")
     if parts.password or (parts.scheme != "ssh" and parts.username):
-        raise BadRemote("the source mustn't contain credentials", hint="use ssh and its deploy key")
+        raise BadGitUrl("the source mustn't contain credentials", hint="use ssh and its deploy key")
     if (parts.username or "").startswith("-") or parts.query or parts.fragment:
-        raise BadRemote("the source must be a plain address, without query or fragment")
+        raise BadGitUrl("the source must be a plain address, without query or fragment")
     if port == 0 or not parts.path.strip("/"):
-        raise BadRemote("the source's address names no repository")
-    return Remote(text, parts.scheme, host, port or _PORTS[parts.scheme], parts.path)
+        raise BadGitUrl("the source's address names no repository")
+    return GitRemote(text, parts.scheme, host, port or _PORTS[parts.scheme], parts.path)
 
 
 def _resolve_within(path: str, folders: Sequence[Path]) -> str:
     """Resolve the path's links and return it if it lies below one of the folders."""
     found = Path(path).resolve() if path.startswith("/") else None
     if found is None or not any(found.is_relative_to(each.resolve()) for each in folders):
-        raise BadRemote(
+        raise BadGitUrl(
             "file URLs are closed on this hub", hint="an administrator can open a folder"
         )
     return str(found)

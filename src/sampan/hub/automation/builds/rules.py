@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from sampan.errors import InvalidArgument
 from sampan.hub.tidying.patterns import (
-    BadPattern,
+    BadTagPattern,
     compile_expression,
     is_expression,
     matches_any,
@@ -34,12 +34,12 @@ _TAG = re.compile(r"[\w][\w.-]{0,127}", re.ASCII)
 _REF = {BRANCH: "refs/heads/", TAG: "refs/tags/"}
 
 
-class BadRule(InvalidArgument):
+class BadBuildRule(InvalidArgument):
     pass
 
 
 @dataclass(frozen=True, slots=True)
-class Ref:
+class SourceRef:
     """A branch or tag of a source. `kind` is BRANCH or TAG."""
 
     kind: str
@@ -51,7 +51,7 @@ class Ref:
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class BuildRule:
     """One build rule; without `autobuild` it builds only on request."""
 
     source_type: str
@@ -63,19 +63,19 @@ class Rule:
     build_caching: bool = True
 
 
-DEFAULT_RULE = Rule(BRANCH, "/^(main|master)$/", "latest")
+DEFAULT_RULE = BuildRule(BRANCH, "/^(main|master)$/", "latest")
 
 
-def parse_ref(full: str) -> Ref | None:
+def parse_ref(full: str) -> SourceRef | None:
     """Parse refs/heads/NAME or refs/tags/NAME; return None for other refs."""
     for kind, prefix in _REF.items():
         name = full.removeprefix(prefix)
         if full.startswith(prefix) and name and name.isprintable():  # logs show it
-            return Ref(kind, name)
+            return SourceRef(kind, name)
     return None
 
 
-def image_tag(rule: Rule, ref: Ref) -> str | None:
+def make_image_tag(rule: BuildRule, ref: SourceRef) -> str | None:
     """Return the tag that the rule builds `ref` to; None if it doesn't match or gives no valid
     tag.
     """
@@ -100,11 +100,11 @@ def image_tag(rule: Rule, ref: Ref) -> str | None:
     return text if _TAG.fullmatch(text) else None
 
 
-def matches(rules: Sequence[Rule], ref: Ref) -> list[tuple[Rule, str]]:
+def list_matches(rules: Sequence[BuildRule], ref: SourceRef) -> list[tuple[BuildRule, str]]:
     """Return the rules that match the ref, with their tags; each tag has only its first rule."""
-    found: dict[str, Rule] = {}
+    found: dict[str, BuildRule] = {}
     for rule in rules:
-        tag = image_tag(rule, ref)
+        tag = make_image_tag(rule, ref)
         if tag is not None:
             found.setdefault(tag, rule)
     return [(rule, tag) for tag, rule in found.items()]
@@ -115,17 +115,17 @@ def _is_pattern(source: str) -> bool:
     return is_expression(source) or not set("*?[").isdisjoint(source)
 
 
-def check_rule(rule: Rule) -> Rule:
+def check_rule(rule: BuildRule) -> BuildRule:
     """Return the rule in its normal form. Raises BadRule."""
     if rule.source_type not in _REF:
-        raise BadRule("a rule is about a branch or a tag")
+        raise BadBuildRule("a rule is about a branch or a tag")
     texts = (rule.source, rule.docker_tag, rule.dockerfile, rule.build_context)
     if any(len(text) > _TEXT_MOST or not text.isprintable() for text in texts):
-        raise BadRule(f"a rule's texts have at most {_TEXT_MOST} printable characters")
+        raise BadBuildRule(f"a rule's texts have at most {_TEXT_MOST} printable characters")
     _check_source(rule.source)
     _check_tag(rule)
     dockerfile, context = _normalise_paths(rule.dockerfile, rule.build_context)
-    return Rule(
+    return BuildRule(
         rule.source_type,
         rule.source,
         rule.docker_tag,
@@ -138,23 +138,23 @@ def check_rule(rule: Rule) -> Rule:
 
 def _check_source(source: str) -> None:
     if not source:
-        raise BadRule("a rule needs a source: a name or /regex/")
+        raise BadBuildRule("a rule needs a source: a name or /regex/")
     if is_expression(source):
         _compile(source[1:-1])
     elif _is_pattern(source):
         matches_any("", [source])
     elif source.startswith("-") or " " in source or "\\" in source:
-        raise BadRule(f"{source!r} can't be the name of a branch or tag")
+        raise BadBuildRule(f"{source!r} can't be the name of a branch or tag")
 
 
-def _check_tag(rule: Rule) -> None:
+def _check_tag(rule: BuildRule) -> None:
     wanted = {int(number) for number in _GROUP.findall(rule.docker_tag)}
     have = _compile(rule.source[1:-1]).groups if is_expression(rule.source) else 0
     if any(number > have for number in wanted):
-        raise BadRule(f"{rule.docker_tag!r} refers to a group that the source hasn't got")
+        raise BadBuildRule(f"{rule.docker_tag!r} refers to a group that the source hasn't got")
     sample = _GROUP.sub("1", rule.docker_tag.replace("{sourceref}", "1"))
     if not _TAG.fullmatch(sample):
-        raise BadRule(f"{rule.docker_tag!r} can't become a tag")
+        raise BadBuildRule(f"{rule.docker_tag!r} can't become a tag")
 
 
 def _normalise_paths(dockerfile: str, context: str) -> tuple[str, str]:
@@ -166,12 +166,12 @@ def _normalise_paths(dockerfile: str, context: str) -> tuple[str, str]:
         context, dockerfile = posixpath.split(dockerfile)
     places = (posixpath.normpath(dockerfile), posixpath.normpath("/" + context))
     if places[0].startswith("..") or ".." in context.split("/"):
-        raise BadRule("the Dockerfile and the context must be inside the repository")
+        raise BadBuildRule("the Dockerfile and the context must be inside the repository")
     return places[0], "/" + places[1].lstrip("/")
 
 
 def _compile(expression: str) -> "re2._Regexp[str]":
     try:
         return compile_expression(expression)
-    except BadPattern as error:
-        raise BadRule(error.message) from error
+    except BadTagPattern as error:
+        raise BadBuildRule(error.message) from error

@@ -15,9 +15,9 @@ from typing import Protocol
 
 from sampan.hub.automation.builds import queue
 from sampan.hub.automation.builds.logs import BuildLogs
-from sampan.hub.automation.builds.queue import Build, State
+from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
 from sampan.hub.automation.builds.work import Ending
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.cleanup import shielded
 from sampan.lib.log import fields
 from sampan.lib.tasks import TaskGroup
@@ -32,7 +32,7 @@ SWEEP_EVERY_S = 3600.0
 class Work(Protocol):
     """Runs one claimed build; raises only when it is cancelled."""
 
-    async def run(self, build: Build) -> Ending: ...
+    async def run(self, build: AutomatedBuild) -> Ending: ...
 
 
 class BuildRunner:
@@ -41,7 +41,7 @@ class BuildRunner:
     def __init__(
         self,
         *,
-        database: Database,
+        database: HubDatabase,
         workers: Workers,
         work: Work,
         logs: BuildLogs,
@@ -113,9 +113,9 @@ class BuildRunner:
             self._running[build.id] = None
             tasks.create_task(self._run(build))
 
-    async def _run(self, build: Build) -> None:
+    async def _run(self, build: AutomatedBuild) -> None:
         log.info(fields("build started", build=build.id, tag=build.tag, attempt=build.attempts))
-        ending = Ending(State.CANCELLED, "cancelled")
+        ending = Ending(BuildStatus.CANCELLED, "cancelled")
         try:
             if build.id in self._cancelled:  # between the claim and this line
                 return
@@ -123,15 +123,17 @@ class BuildRunner:
             ending = await self._work.run(build)
         except Exception:  # the boundary of a build
             log.exception("build broke build=%s", build.id)
-            ending = Ending(State.ERROR, "something went wrong here; the hub's log knows more")
+            ending = Ending(
+                BuildStatus.ERROR, "something went wrong here; the hub's log knows more"
+            )
         finally:
             self._running.pop(build.id, None)
-            if ending.state is not State.CANCELLED or build.id in self._cancelled:
+            if ending.state is not BuildStatus.CANCELLED or build.id in self._cancelled:
                 await shielded(lambda: self._finish(build, ending), what="end of a build")
             self._cancelled.discard(build.id)
             self.wake()
 
-    async def _finish(self, build: Build, ending: Ending) -> None:
+    async def _finish(self, build: AutomatedBuild, ending: Ending) -> None:
         await self._database.write(
             lambda connection: queue.finish(
                 connection, build.id, ending.state, ending.reason, digest=ending.digest
@@ -146,7 +148,7 @@ class BuildRunner:
             try:
                 ids = await self._workers.run(self._logs.list_ids)
                 known = await self._database.read(
-                    lambda connection: queue.known_ids(connection, ids)  # noqa: B023 - awaited
+                    lambda connection: queue.filter_known_ids(connection, ids)  # noqa: B023 - awaited
                 )
                 for each in set(ids) - known:
                     await self._workers.run(self._logs.remove, each)

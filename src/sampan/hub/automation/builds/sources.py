@@ -17,11 +17,17 @@ from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import InvalidArgument, NotFound
 from sampan.hub.audit.entries import note_repository
-from sampan.hub.automation.builds.remotes import Remote
-from sampan.hub.automation.builds.rules import DEFAULT_RULE, RULES_MOST, BadRule, Rule, check_rule
-from sampan.hub.automation.rights import may_act
+from sampan.hub.automation.builds.remotes import GitRemote
+from sampan.hub.automation.builds.rules import (
+    DEFAULT_RULE,
+    RULES_MOST,
+    BadBuildRule,
+    BuildRule,
+    check_rule,
+)
+from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import build_rules, build_source_refs, build_sources
-from sampan.hub.automation.sealing import Sealer
+from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.rows import make_record
 from sampan.lib.dataclass import dataclass
 
@@ -32,7 +38,7 @@ _VALUE_MOST = 4096
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class GitBuildSource:
     """A repository's git source; `deploy_key`, `trigger_secret` and `arguments` are sealed."""
 
     repository_id: int
@@ -54,8 +60,8 @@ class NoSource(NotFound):
 
 
 def link(
-    connection: Connection, repository_id: int, remote: Remote, *, who: str, sealer: Sealer
-) -> Source:
+    connection: Connection, repository_id: int, remote: GitRemote, *, who: str, sealer: SecretSealer
+) -> GitBuildSource:
     """Link a source or change its address; rules, arguments and the trigger stay as they are.
 
     Builds then have the rights of `who`. Giving the same address again takes the source over only
@@ -78,7 +84,7 @@ def link(
     elif held.url != remote.url:
         _set(connection, repository_id, url=remote.url, linked_by=who, poll_error="", polled_ns=0)
         _forget_refs(connection, repository_id)
-    elif not may_act(connection, held.linked_by, repository_id):
+    elif not can_act(connection, held.linked_by, repository_id):
         _set(connection, repository_id, linked_by=who, poll_error="", polled_ns=0)
     found = get(connection, repository_id)
     if remote.scheme == "ssh" and not found.deploy_key:
@@ -115,14 +121,14 @@ def unlink(connection: Connection, repository_id: int) -> None:
         raise NoSource
 
 
-def find(connection: Connection, repository_id: int) -> Source | None:
+def find(connection: Connection, repository_id: int) -> GitBuildSource | None:
     row = connection.execute(
         select(build_sources).where(build_sources.c.repository_id == repository_id)
     ).first()
-    return make_record(Source, row) if row else None
+    return make_record(GitBuildSource, row) if row else None
 
 
-def get(connection: Connection, repository_id: int) -> Source:
+def get(connection: Connection, repository_id: int) -> GitBuildSource:
     """Raises NoSource."""
     found = find(connection, repository_id)
     if found is None:
@@ -130,31 +136,31 @@ def get(connection: Connection, repository_id: int) -> Source:
     return found
 
 
-def find_by_trigger(connection: Connection, trigger_id: str) -> Source | None:
+def find_by_trigger(connection: Connection, trigger_id: str) -> GitBuildSource | None:
     row = connection.execute(
         select(build_sources).where(build_sources.c.trigger_id == trigger_id)
     ).first()
-    return make_record(Source, row) if row else None
+    return make_record(GitBuildSource, row) if row else None
 
 
-def list_rules(connection: Connection, repository_id: int) -> list[Rule]:
+def list_rules(connection: Connection, repository_id: int) -> list[BuildRule]:
     rows = connection.execute(
         select(build_rules)
         .where(build_rules.c.repository_id == repository_id)
         .order_by(build_rules.c.position)
     )
-    return [make_record(Rule, row) for row in rows]
+    return [make_record(BuildRule, row) for row in rows]
 
 
-def set_rules(connection: Connection, repository_id: int, rules: Sequence[Rule]) -> None:
+def set_rules(connection: Connection, repository_id: int, rules: Sequence[BuildRule]) -> None:
     """Replace all rules of the source, in this order. Raises BadRule."""
     if len(rules) > RULES_MOST:
-        raise BadRule(f"a source has at most {RULES_MOST} rules")
+        raise BadBuildRule(f"a source has at most {RULES_MOST} rules")
     checked = [check_rule(rule) for rule in rules]
     note_repository(connection, repository_id, "repo.builds")
     connection.execute(delete(build_rules).where(build_rules.c.repository_id == repository_id))
     for position, rule in enumerate(checked):
-        values = {name: getattr(rule, name) for name in Rule.__slots__}
+        values = {name: getattr(rule, name) for name in BuildRule.__slots__}
         connection.execute(
             insert(build_rules).values(repository_id=repository_id, position=position, **values)
         )
@@ -166,7 +172,7 @@ def set_poll(connection: Connection, repository_id: int, poll_s: int) -> None:
     _set(connection, repository_id, poll_s=poll_s, polled_ns=0, poll_error="")
 
 
-def renew_trigger(connection: Connection, repository_id: int, sealer: Sealer) -> None:
+def renew_trigger(connection: Connection, repository_id: int, sealer: SecretSealer) -> None:
     _set(connection, repository_id, trigger_secret=sealer.seal(secrets.token_urlsafe(32)))
 
 
@@ -184,30 +190,30 @@ def parse_arguments(text: str) -> dict[str, str]:
 
 
 def set_arguments(
-    connection: Connection, repository_id: int, arguments: Mapping[str, str], sealer: Sealer
+    connection: Connection, repository_id: int, arguments: Mapping[str, str], sealer: SecretSealer
 ) -> None:
     _set(connection, repository_id, arguments=sealer.seal(json.dumps(dict(arguments))))
 
 
-def arguments_of(source: Source, sealer: Sealer) -> dict[str, str]:
+def read_arguments(source: GitBuildSource, sealer: SecretSealer) -> dict[str, str]:
     found: dict[str, str] = json.loads(sealer.open(source.arguments))
     return found
 
 
-def list_due(connection: Connection, now_ns: int) -> list[Source]:
+def list_due(connection: Connection, now_ns: int) -> list[GitBuildSource]:
     """Return the sources whose time to be polled has come."""
     due_ns = build_sources.c.polled_ns + build_sources.c.poll_s * 10**9
     rows = connection.execute(
         select(build_sources).where(build_sources.c.poll_s > 0, due_ns <= now_ns)
     )
-    return [make_record(Source, row) for row in rows]
+    return [make_record(GitBuildSource, row) for row in rows]
 
 
 def note_poll(connection: Connection, repository_id: int, now_ns: int, error: str) -> None:
     _set(connection, repository_id, polled_ns=now_ns, poll_error=error[:255])
 
 
-def known_refs(connection: Connection, repository_id: int) -> dict[str, str]:
+def read_known_refs(connection: Connection, repository_id: int) -> dict[str, str]:
     rows = connection.execute(
         select(build_source_refs.c.ref, build_source_refs.c.commit).where(
             build_source_refs.c.repository_id == repository_id
@@ -233,7 +239,7 @@ def note_ref(connection: Connection, repository_id: int, ref: str, commit: str) 
         .where(refs.c.repository_id == repository_id, refs.c.ref == ref)
         .values(commit=commit)
     )
-    if not changed.rowcount and known_refs(connection, repository_id):
+    if not changed.rowcount and read_known_refs(connection, repository_id):
         connection.execute(insert(refs).values(repository_id=repository_id, ref=ref, commit=commit))
 
 

@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from sampan.errors import InvalidArgument, Unauthenticated
-from sampan.hub.automation.builds.rules import BRANCH, TAG, Ref, parse_ref
+from sampan.hub.automation.builds.rules import BRANCH, TAG, SourceRef, parse_ref
 from sampan.lib.dataclass import dataclass
 
 _PUSHES = {
@@ -38,12 +38,12 @@ class BadPayload(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True)
-class Pushed:
-    ref: Ref
+class PushedRef:
+    ref: SourceRef
     commit: str
 
 
-def read_trigger(headers: Mapping[str, str], body: bytes, secret: str) -> list[Pushed]:
+def read_trigger(headers: Mapping[str, str], body: bytes, secret: str) -> list[PushedRef]:
     """Return the pushed refs. Raises NotProven before it reads the body, BadPayload."""
     kind = next((name for name in _PUSHES if name in headers), "")
     if not _is_proven(kind, headers, body, secret):
@@ -69,14 +69,14 @@ def _is_proven(kind: str, headers: Mapping[str, str], body: bytes, secret: str) 
     return hmac.compare_digest(headers.get(name, "").encode(), expected.encode())
 
 
-def _read_ref(shape: dict[str, Any]) -> Iterator[Pushed]:
+def _read_ref(shape: dict[str, Any]) -> Iterator[PushedRef]:
     """Read GitHub's and GitLab's payload, whose `after` is all zeros for a deleted ref."""
     ref, commit = parse_ref(str(shape["ref"])), str(shape["after"])
     if ref is not None and commit.strip("0"):
-        yield Pushed(ref, commit)
+        yield PushedRef(ref, commit)
 
 
-def _read_changes(shape: dict[str, Any]) -> Iterator[Pushed]:
+def _read_changes(shape: dict[str, Any]) -> Iterator[PushedRef]:
     """Read Bitbucket's payload: Cloud nests the changes in `push`, the server doesn't."""
     cloud = "push" in shape
     for change in shape["push"]["changes"] if cloud else shape["changes"]:
@@ -84,8 +84,8 @@ def _read_changes(shape: dict[str, Any]) -> Iterator[Pushed]:
             new = change["new"]
             kind = {"branch": BRANCH, "tag": TAG}.get(new["type"]) if new else None
             if kind:
-                yield Pushed(Ref(kind, str(new["name"])), str(new["target"]["hash"]))
+                yield PushedRef(SourceRef(kind, str(new["name"])), str(new["target"]["hash"]))
         elif change["type"] != "DELETE":
             ref = parse_ref(str(change["ref"]["id"]))
             if ref is not None:
-                yield Pushed(ref, str(change["toHash"]))
+                yield PushedRef(ref, str(change["toHash"]))

@@ -28,20 +28,20 @@ from typing import Any, Protocol
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, SampanError
-from sampan.hub.accounts.standing import Repository
-from sampan.hub.accounts.users import Caller
+from sampan.hub.accounts.repository_access import HubRepository
+from sampan.hub.accounts.users import Principal
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.checkout import Checkout
 from sampan.hub.automation.builds.context import pack
 from sampan.hub.automation.builds.engine import CACHE_SPACE, Engine, Recipe
 from sampan.hub.automation.builds.logs import FLUSH_EVERY_S, BuildLogs, LogWriter
-from sampan.hub.automation.builds.queue import Build, State
+from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
 from sampan.hub.automation.builds.remotes import parse_remote
-from sampan.hub.automation.builds.sources import Source
+from sampan.hub.automation.builds.sources import GitBuildSource
 from sampan.hub.automation.builds.stages import StageImages
 from sampan.hub.automation.rights import get_actor
-from sampan.hub.automation.sealing import Sealer
-from sampan.hub.db.engine import Database
+from sampan.hub.automation.sealing import SecretSealer
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.cleanup import shielded
 from sampan.lib.dataclass import KW_ONLY, dataclass
 from sampan.lib.git import GitFailed
@@ -58,21 +58,21 @@ PUSH_LIMIT_S = 1800
 PUSHES = 3
 
 
-class Tokens(Protocol):
+class BuildTokenIssuer(Protocol):
     """Makes the registry tokens that the engine uses for a build, valid for `life_s`."""
 
-    def to_pull(self, caller: Caller, life_s: int) -> str:
+    def to_pull(self, caller: Principal, life_s: int) -> str:
         """Return an identity token for whatever the caller may pull at the time of its use."""
         ...
 
-    def to_push(self, caller: Caller, repository: str, life_s: int) -> str:
+    def to_push(self, caller: Principal, repository: str, life_s: int) -> str:
         """Return a registry token for this repository alone."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Ending:
-    state: State
+    state: BuildStatus
     reason: str = ""
     digest: str = ""
 
@@ -95,9 +95,9 @@ class BuildSettings:
 class _Permit:
     """A source with the caller whose rights it is built with."""
 
-    source: Source
-    caller: Caller
-    repository: Repository
+    source: GitBuildSource
+    caller: Principal
+    repository: HubRepository
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -106,18 +106,18 @@ class BuildWork:
 
     settings: BuildSettings
     _: KW_ONLY
-    database: Database
+    database: HubDatabase
     workers: Workers
-    sealer: Sealer
+    sealer: SecretSealer
     checkout: Checkout
     engine: Engine
     logs: BuildLogs
-    tokens: Tokens
+    tokens: BuildTokenIssuer
 
-    async def run(self, build: Build) -> Ending:
+    async def run(self, build: AutomatedBuild) -> Ending:
         out = self.logs.writer(build.id)
         out.line(f"Build {build.id}: {build.source_type} {build.source_ref} to :{build.tag}")
-        ending = Ending(State.CANCELLED, "cancelled")
+        ending = Ending(BuildStatus.CANCELLED, "cancelled")
         try:
             async with tasks_beside() as tasks:
                 tasks.create_task(_flush_often(out))
@@ -127,23 +127,23 @@ class BuildWork:
             await shielded(out.flush, what="log of a build")
         return ending
 
-    async def _try_build(self, build: Build, out: LogWriter) -> Ending:
+    async def _try_build(self, build: AutomatedBuild, out: LogWriter) -> Ending:
         """Run the build within its time limit, and turn any failure into its ending."""
         try:
             async with asyncio.timeout(self.settings.limit_s):
                 digest = await self._build(build, out)
-            return Ending(State.SUCCESS, digest=digest)
+            return Ending(BuildStatus.SUCCESS, digest=digest)
         except TimeoutError:
-            return Ending(State.ERROR, f"not done within {self.settings.limit_s} s")
+            return Ending(BuildStatus.ERROR, f"not done within {self.settings.limit_s} s")
         except InvalidArgument as error:
-            return Ending(State.FAILED, error.message)
+            return Ending(BuildStatus.FAILED, error.message)
         except SampanError as error:
-            return Ending(State.ERROR, error.message)
+            return Ending(BuildStatus.ERROR, error.message)
         except Exception:  # the boundary of a build: the others go on
             log.exception("build broke build=%s", build.id)
-            return Ending(State.ERROR, "something went wrong here; the hub's log knows more")
+            return Ending(BuildStatus.ERROR, "something went wrong here; the hub's log knows more")
 
-    async def _build(self, build: Build, out: LogWriter) -> str:
+    async def _build(self, build: AutomatedBuild, out: LogWriter) -> str:
         """Fetch, build and push; return the image's digest."""
         source = (await self._check_rights(build)).source
         scratch = Path(
@@ -161,7 +161,7 @@ class BuildWork:
             )
         return await self._push(build, image, out)
 
-    async def _check_rights(self, build: Build) -> _Permit:
+    async def _check_rights(self, build: AutomatedBuild) -> _Permit:
         """Read the source and its rights; called before each step. Raises LostRight."""
 
         def work(connection: Connection) -> _Permit:
@@ -171,7 +171,7 @@ class BuildWork:
         return await self.database.read(work)
 
     async def _fetch_context(
-        self, build: Build, source: Source, scratch: Path, out: LogWriter
+        self, build: AutomatedBuild, source: GitBuildSource, scratch: Path, out: LogWriter
     ) -> Path:
         """Check out the build's ref and return the path of its packed context."""
         remote = parse_remote(source.url, self.settings.folders)
@@ -191,7 +191,7 @@ class BuildWork:
         await self.workers.run(pack, tree.path, build.build_context, build.dockerfile, context)
         return context
 
-    async def _build_image(self, build: Build, context: Path, out: LogWriter) -> str:
+    async def _build_image(self, build: AutomatedBuild, context: Path, out: LogWriter) -> str:
         """Build the image and return its id."""
         permit, host = await self._check_rights(build), self.settings.registry
         token = self.tokens.to_pull(permit.caller, self.settings.limit_s)
@@ -201,7 +201,7 @@ class BuildWork:
             steps_of=await self.engine.tags(cache) if cache else (),
             cache_space=self._name_cache_space(permit),
             dockerfile=build.dockerfile,
-            arguments=sources.arguments_of(permit.source, self.sealer),
+            arguments=sources.read_arguments(permit.source, self.sealer),
             registries={host: {"identitytoken": token, "serveraddress": host}},
         )
         out.line(f"Building {host}/{permit.repository.path}:{build.tag} with {build.dockerfile}")
@@ -226,12 +226,12 @@ class BuildWork:
         account = permit.caller.account
         return _hash(self.settings.registry, permit.caller.name, account and account.created_ns)
 
-    def _name_cache(self, build: Build, permit: _Permit) -> str:
+    def _name_cache(self, build: AutomatedBuild, permit: _Permit) -> str:
         made = (permit.repository.id, permit.repository.created_ns)
         place = (build.build_context, build.dockerfile)
         return f"{CACHE_HOST}/{_hash(self._name_cache_space(permit), *made, *place)}"
 
-    async def _push(self, build: Build, image: str, out: LogWriter) -> str:
+    async def _push(self, build: AutomatedBuild, image: str, out: LogWriter) -> str:
         permit, host = await self._check_rights(build), self.settings.registry
         name = f"{host}/{permit.repository.path}"
         out.line(f"Pushing {name}:{build.tag}")

@@ -20,18 +20,18 @@ from urllib.parse import urlsplit
 from sqlalchemy import Connection, delete, func, insert, select, update
 
 from sampan.errors import NotFound
-from sampan.hub.accounts.standing import Repository, repository_query
-from sampan.hub.automation.outgoing import Outcome
-from sampan.hub.automation.rights import may_act
+from sampan.hub.accounts.repository_access import HubRepository, select_repositories
+from sampan.hub.automation.outgoing import PostOutcome
+from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import (
     build_sources,
     webhook_attempts,
     webhook_deliveries,
     webhooks,
 )
-from sampan.hub.automation.webhooks.fairness import AT_ONCE, PER_HOST, Schedule, Waiting
-from sampan.hub.automation.webhooks.hooks import Webhook, active_webhooks
-from sampan.hub.automation.webhooks.payload import PUSH, TEST, Push, payload_of
+from sampan.hub.automation.webhooks.fairness import AT_ONCE, PER_HOST, DueDelivery, RetrySchedule
+from sampan.hub.automation.webhooks.hooks import Webhook, list_active
+from sampan.hub.automation.webhooks.payload import PUSH, TEST, Push, make_payload
 from sampan.hub.db.rows import list_page, make_record
 from sampan.hub.db.schema import push_events, repositories
 from sampan.lib.dataclass import dataclass
@@ -59,7 +59,7 @@ class Delivery:
 
 
 @dataclass(frozen=True, slots=True)
-class Attempt:
+class DeliveryAttempt:
     """One try of a delivery; `latency_ns` is None while it is under way, or if it was cut off."""
 
     number: int
@@ -71,7 +71,7 @@ class Attempt:
 
 
 @dataclass(frozen=True, slots=True)
-class Message:
+class WebhookMessage:
     event: str
     tag: str
     payload: str
@@ -109,36 +109,38 @@ def collect(connection: Connection, base_url: str, now_ns: int) -> int:
     for event in events:
         hooks = [
             each
-            for each in active_webhooks(connection, event.repository_id)
+            for each in list_active(connection, event.repository_id)
             if each.created_ns <= event.time_ns  # it wasn't there when the tag was pushed
         ]
         if not hooks:
             continue
-        payload = payload_for(
+        payload = build_push_payload(
             connection,
             event.repository_id,
             Push(event.tag, event.pusher or "", event.time_ns),
             base_url,
         )
         for hook in hooks:
-            add(connection, hook.id, Message(PUSH, event.tag, payload), now_ns)
+            add(connection, hook.id, WebhookMessage(PUSH, event.tag, payload), now_ns)
     ids = [event.id for event in events]
     if ids:
         connection.execute(delete(push_events).where(push_events.c.id.in_(ids)))
     return len(ids)
 
 
-def payload_for(connection: Connection, repository_id: int, push: Push, base_url: str) -> str:
-    row = connection.execute(repository_query().where(repositories.c.id == repository_id)).one()
+def build_push_payload(
+    connection: Connection, repository_id: int, push: Push, base_url: str
+) -> str:
+    row = connection.execute(select_repositories().where(repositories.c.id == repository_id)).one()
     automated = connection.execute(
         select(build_sources.c.repository_id).where(build_sources.c.repository_id == repository_id)
     ).first()
-    return payload_of(
-        make_record(Repository, row), push, base_url=base_url, automated=automated is not None
+    return make_payload(
+        make_record(HubRepository, row), push, base_url=base_url, automated=automated is not None
     )
 
 
-def add(connection: Connection, webhook_id: int, message: Message, now_ns: int) -> str:
+def add(connection: Connection, webhook_id: int, message: WebhookMessage, now_ns: int) -> str:
     """Create a delivery that is due at once, and return its id."""
     delivery_id = str(uuid.uuid4())
     connection.execute(
@@ -171,17 +173,17 @@ def _prune(connection: Connection, webhook_id: int) -> None:
 def add_test(connection: Connection, hook: Webhook, who: str, base_url: str) -> str:
     """Create a delivery as if `who` had pushed the tag `test`, and return its id."""
     now = time.time_ns()
-    payload = payload_for(connection, hook.repository_id, Push("test", who, now), base_url)
-    return add(connection, hook.id, Message(TEST, "test", payload), now)
+    payload = build_push_payload(connection, hook.repository_id, Push("test", who, now), base_url)
+    return add(connection, hook.id, WebhookMessage(TEST, "test", payload), now)
 
 
 def replay(connection: Connection, found: Delivery) -> str:
     """Create a delivery of the same payload and return its new id: receivers drop known ids."""
-    message = Message(found.event, found.tag, found.payload, found.replay_of or found.id)
+    message = WebhookMessage(found.event, found.tag, found.payload, found.replay_of or found.id)
     return add(connection, found.webhook_id, message, time.time_ns())
 
 
-def due(connection: Connection, now_ns: int, busy: Collection[str]) -> list[Waiting]:
+def list_due(connection: Connection, now_ns: int, busy: Collection[str]) -> list[DueDelivery]:
     """Return the due deliveries, but for each webhook and owner no more than could be sent at once,
     so that thousands of one don't hide the others.
     """
@@ -215,10 +217,10 @@ def due(connection: Connection, now_ns: int, busy: Collection[str]) -> list[Wait
     )
     rows = connection.execute(query).all()
     found = sorted(rows, key=lambda row: row.next_try_ns)
-    return [Waiting(row.id, urlsplit(row.url).netloc.lower(), row.owner_id) for row in found]
+    return [DueDelivery(row.id, urlsplit(row.url).netloc.lower(), row.owner_id) for row in found]
 
 
-def next_due_ns(connection: Connection) -> int | None:
+def find_next_due_ns(connection: Connection) -> int | None:
     query = select(func.min(webhook_deliveries.c.next_try_ns)).where(
         webhook_deliveries.c.state == PENDING
     )
@@ -227,7 +229,7 @@ def next_due_ns(connection: Connection) -> int | None:
 
 
 def claim(
-    connection: Connection, delivery_id: str, now_ns: int, schedule: Schedule, chance: float
+    connection: Connection, delivery_id: str, now_ns: int, schedule: RetrySchedule, chance: float
 ) -> Claimed | None:
     """Record the start of an attempt and the time of the next; None if nothing is to be sent."""
     row = connection.execute(
@@ -245,7 +247,7 @@ def claim(
         return None
     number = row.attempts + 1
     # what waited for its next try since before its owner lost the repository isn't sent either
-    if number > schedule.attempts or not may_act(connection, row.creator, row.repository_id):
+    if number > schedule.attempts or not can_act(connection, row.creator, row.repository_id):
         _set(connection, delivery_id, state=FAILED, next_try_ns=None, finished_ns=now_ns)
         return None
     pause_ns = schedule.pause_ns(number, chance)
@@ -257,7 +259,11 @@ def claim(
 
 
 def record(
-    connection: Connection, claimed: Claimed, outcome: Outcome, now_ns: int, schedule: Schedule
+    connection: Connection,
+    claimed: Claimed,
+    outcome: PostOutcome,
+    now_ns: int,
+    schedule: RetrySchedule,
 ) -> None:
     """Record an attempt's outcome; do nothing if the webhook was removed meanwhile."""
     connection.execute(
@@ -317,15 +323,17 @@ def get(connection: Connection, webhook_id: int, delivery_id: str) -> Delivery:
     return make_record(Delivery, row)
 
 
-def list_attempts(connection: Connection, delivery_ids: Sequence[str]) -> dict[str, list[Attempt]]:
+def list_attempts(
+    connection: Connection, delivery_ids: Sequence[str]
+) -> dict[str, list[DeliveryAttempt]]:
     """Return the attempts of each delivery, in order."""
-    found: dict[str, list[Attempt]] = {each: [] for each in delivery_ids}
+    found: dict[str, list[DeliveryAttempt]] = {each: [] for each in delivery_ids}
     rows = connection.execute(
         select(webhook_attempts)
         .where(webhook_attempts.c.delivery_id.in_(delivery_ids))
         .order_by(webhook_attempts.c.number)
     )
     for row in rows:
-        attempt = make_record(Attempt, row)
+        attempt = make_record(DeliveryAttempt, row)
         found[row.delivery_id].append(attempt)
     return found

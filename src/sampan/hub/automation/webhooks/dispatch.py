@@ -18,13 +18,13 @@ from typing import Protocol
 
 from sqlalchemy import Connection
 
-from sampan.hub.automation.outgoing import Outcome
-from sampan.hub.automation.sealing import SealBroken, Sealer
+from sampan.hub.automation.outgoing import PostOutcome
+from sampan.hub.automation.sealing import SealBroken, SecretSealer
 from sampan.hub.automation.webhooks import deliveries
 from sampan.hub.automation.webhooks.deliveries import Claimed
-from sampan.hub.automation.webhooks.fairness import AT_ONCE, Schedule, Waiting, choose
-from sampan.hub.automation.webhooks.payload import headers_of
-from sampan.hub.db.engine import Database
+from sampan.hub.automation.webhooks.fairness import AT_ONCE, DueDelivery, RetrySchedule, choose
+from sampan.hub.automation.webhooks.payload import make_headers
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.log import fields
 from sampan.lib.tasks import TaskGroup
 
@@ -33,23 +33,23 @@ log = logging.getLogger(__name__)
 LOOK_EVERY_S = 1.0
 
 
-class Sender(Protocol):
+class WebhookSender(Protocol):
     """Sends one attempt, several at once; a receiver's faults are outcomes, not exceptions."""
 
-    async def post(self, url: str, body: bytes, headers: Mapping[str, str]) -> Outcome: ...
+    async def post(self, url: str, body: bytes, headers: Mapping[str, str]) -> PostOutcome: ...
 
 
-class Dispatcher:
+class WebhookDispatcher:
     """Sends due deliveries. `clock_ns` is Unix time, `chance` a random number from 0 to 1."""
 
     def __init__(
         self,
         *,
-        database: Database,
-        sealer: Sealer,
-        sender: Sender,
+        database: HubDatabase,
+        sealer: SecretSealer,
+        sender: WebhookSender,
         base_url: str,
-        schedule: Schedule | None = None,
+        schedule: RetrySchedule | None = None,
         clock_ns: Callable[[], int] = time.time_ns,
         chance: Callable[[], float] = random.random,
     ) -> None:
@@ -57,11 +57,11 @@ class Dispatcher:
         self._sealer = sealer
         self._sender = sender
         self._base_url = base_url
-        self._schedule = schedule or Schedule()
+        self._schedule = schedule or RetrySchedule()
         self._clock_ns = clock_ns
         self._chance = chance
         self._wake = asyncio.Event()
-        self._busy: dict[str, Waiting] = {}  # deliveries being sent
+        self._busy: dict[str, DueDelivery] = {}  # deliveries being sent
         self._next_ns: int | None = 0  # when something is due; None: nothing waits
 
     def wake(self) -> None:
@@ -93,7 +93,7 @@ class Dispatcher:
         claimed = await self._claim(now)
         for each in claimed:
             sending.create_task(self._send(each))
-        self._next_ns = await self._database.read(deliveries.next_due_ns)
+        self._next_ns = await self._database.read(deliveries.find_next_due_ns)
         return bool(collected or claimed)
 
     async def _collect(self) -> int:
@@ -105,9 +105,9 @@ class Dispatcher:
         )
 
     async def _claim(self, now: int) -> list[Claimed]:
-        def begin(connection: Connection) -> list[tuple[Waiting, Claimed]]:
+        def begin(connection: Connection) -> list[tuple[DueDelivery, Claimed]]:
             # those being sent may be due again already, when their receiver is slow
-            waiting = deliveries.due(connection, now, busy.keys())
+            waiting = deliveries.list_due(connection, now, busy.keys())
             claims = (
                 (each, deliveries.claim(connection, each.id, now, self._schedule, self._chance()))
                 for each in choose(waiting, busy.values())
@@ -146,11 +146,11 @@ class Dispatcher:
             self._busy.pop(claimed.id, None)
             self.wake()
 
-    async def _post(self, claimed: Claimed) -> Outcome:
+    async def _post(self, claimed: Claimed) -> PostOutcome:
         body = claimed.payload.encode()
         try:
             secret = self._sealer.open(claimed.secret)
         except SealBroken as error:
-            return Outcome(error=error.message)
-        headers = headers_of(claimed.id, claimed.event, secret, body)
+            return PostOutcome(error=error.message)
+        headers = make_headers(claimed.id, claimed.event, secret, body)
         return await self._sender.post(claimed.url, body, headers)

@@ -17,7 +17,7 @@ SECOND_NS = 10**9
 
 
 @dataclass(frozen=True, slots=True)
-class Schedule:
+class RetrySchedule:
     """The pauses between attempts: 10 s, doubling up to an hour, some six hours in all.
 
     Each pause varies by up to a fifth, so that deliveries that failed together don't return
@@ -36,7 +36,7 @@ class Schedule:
 
 
 @dataclass(frozen=True, slots=True)
-class Waiting:
+class DueDelivery:
     """A delivery that is due, or under way; `owner_id` is the repository's namespace."""
 
     id: str
@@ -44,13 +44,13 @@ class Waiting:
     owner_id: int
 
 
-def choose(waiting: Sequence[Waiting], busy: Iterable[Waiting]) -> list[Waiting]:
+def choose(waiting: Sequence[DueDelivery], busy: Iterable[DueDelivery]) -> list[DueDelivery]:
     """Return the deliveries to start now; `waiting` has the longest-waiting first."""
     under_way = list(busy)
     hosts = Counter(each.host for each in under_way)
     owners = Counter(each.owner_id for each in under_way)
     left = list(waiting)
-    chosen: list[Waiting] = []
+    chosen: list[DueDelivery] = []
     while left and len(under_way) + len(chosen) < AT_ONCE:
         free = [
             each for each in left

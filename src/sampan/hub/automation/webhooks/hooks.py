@@ -10,11 +10,11 @@ import time
 from sqlalchemy import Connection, delete, func, insert, select, update
 
 from sampan.errors import AlreadyExists, Conflict, InvalidArgument, NotFound
-from sampan.hub.audit.entries import note_repository, path_of
+from sampan.hub.audit.entries import get_repository_path, note_repository
 from sampan.hub.automation.outgoing import check_url
-from sampan.hub.automation.rights import may_act
+from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import webhooks
-from sampan.hub.automation.sealing import Sealer
+from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.rows import make_record
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
@@ -41,7 +41,7 @@ class WebhookNotFound(NotFound):
         super().__init__("no such webhook")
 
 
-class NameTaken(AlreadyExists):
+class WebhookExists(AlreadyExists):
     def __init__(self, name: str) -> None:
         super().__init__(f"the repository has a webhook named {name}")
 
@@ -53,7 +53,7 @@ def create(
     name: str,
     url: str,
     creator: str,
-    sealer: Sealer,
+    sealer: SecretSealer,
 ) -> tuple[Webhook, str]:
     """Create a webhook and return it with its secret. Raises InvalidArgument, Conflict,
     WebhookExists.
@@ -61,10 +61,10 @@ def create(
     name, url = check_name(name), check_url(url)
     held = list_webhooks(connection, repository_id)
     if any(each.name == name for each in held):
-        raise NameTaken(name)
+        raise WebhookExists(name)
     if len(held) >= HOOKS_MOST:
         raise Conflict(f"a repository has at most {HOOKS_MOST} webhooks")
-    secret = new_secret()
+    secret = make_secret()
     made = connection.execute(
         insert(webhooks).values(
             repository_id=repository_id,
@@ -84,7 +84,7 @@ def _note(connection: Connection, repository_id: int, name: str, change: str) ->
     note_repository(connection, repository_id, "repo.webhook", webhook=name, change=change)
 
 
-def new_secret() -> str:
+def make_secret() -> str:
     return secrets.token_urlsafe(32)
 
 
@@ -122,14 +122,17 @@ def list_webhooks(connection: Connection, repository_id: int) -> list[Webhook]:
     return [make_record(Webhook, row) for row in rows]
 
 
-def active_webhooks(connection: Connection, repository_id: int) -> list[Webhook]:
+def list_active(connection: Connection, repository_id: int) -> list[Webhook]:
     """Return the webhooks that are on and whose holder has the right; log the stopped ones."""
     found = []
     for each in list_webhooks(connection, repository_id):
-        if each.is_active and may_act(connection, each.creator, repository_id):
+        if each.is_active and can_act(connection, each.creator, repository_id):
             found.append(each)
         elif each.is_active:
-            said = {"repository": path_of(connection, repository_id), "creator": each.creator}
+            said = {
+                "repository": get_repository_path(connection, repository_id),
+                "creator": each.creator,
+            }
             log.info(fields("webhook stopped: its creator lost the right", name=each.name, **said))
     return found
 
@@ -148,9 +151,9 @@ def switch(connection: Connection, found: Webhook, *, on: bool, who: str = "") -
     )
 
 
-def renew_secret(connection: Connection, found: Webhook, sealer: Sealer) -> str:
+def renew_secret(connection: Connection, found: Webhook, sealer: SecretSealer) -> str:
     """Replace the secret and return it; waiting deliveries are signed with the new one."""
-    secret = new_secret()
+    secret = make_secret()
     connection.execute(
         update(webhooks).where(webhooks.c.id == found.id).values(secret=sealer.seal(secret))
     )

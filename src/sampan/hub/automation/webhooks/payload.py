@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from sampan.hub.accounts.standing import Repository
+from sampan.hub.accounts.repository_access import HubRepository
 from sampan.lib.dataclass import dataclass
 
 PUSH, TEST = "push", "test"
@@ -26,7 +26,7 @@ class Push:
     time_ns: int
 
 
-def payload_of(repository: Repository, push: Push, *, base_url: str, automated: bool) -> str:
+def make_payload(repository: HubRepository, push: Push, *, base_url: str, automated: bool) -> str:
     """Make the JSON that reports a push; `automated` says that a build source is linked."""
     path = repository.path
     shape: dict[str, Any] = {
@@ -58,15 +58,15 @@ def payload_of(repository: Repository, push: Push, *, base_url: str, automated: 
     return msgspec.json.encode(shape).decode()
 
 
-def signature(secret: str, body: bytes) -> str:
+def sign_body(secret: str, body: bytes) -> str:
     return "sha256=" + hmac.new(secret.encode(), body, hashlib.sha256).hexdigest()
 
 
-def headers_of(delivery_id: str, event: str, secret: str, body: bytes) -> dict[str, str]:
+def make_headers(delivery_id: str, event: str, secret: str, body: bytes) -> dict[str, str]:
     return {
         "Content-Type": "application/json",
         "User-Agent": AGENT,
         "X-Hub-Event": event,
         "X-Hub-Delivery": delivery_id,
-        "X-Hub-Signature-256": signature(secret, body),
+        "X-Hub-Signature-256": sign_body(secret, body),
     }

@@ -5,9 +5,9 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import links, users
-from sampan.hub.accounts.logins import Attempt, WrongCredentials
+from sampan.hub.accounts.logins import LoginAttempt, WrongCredentials
 from sampan.hub.accounts.names import check_password
-from sampan.hub.accounts.plans import holdings_of
+from sampan.hub.accounts.quota_settings import read_holdings
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.users import Account
 from sampan.hub.web.views.entry import ask_to_confirm
@@ -20,7 +20,7 @@ async def show(
     account, plan = visit.account(), visit.services.plan
     held, confirmed = await visit.read(
         lambda connection: (
-            holdings_of(connection, account.name, account.id, plan),
+            read_holdings(connection, account.name, account.id, plan),
             links.is_confirmed(connection, account),
         )
     )
@@ -67,7 +67,7 @@ async def send_confirmation(visit: Visit) -> web.StreamResponse:
 async def change_password(visit: Visit) -> web.StreamResponse:
     form, account = await visit.form(), visit.account()
     services, wanted = visit.services, form.get("new_password", "")
-    attempt = Attempt(account.name, form.get("password", ""), visit.request.remote or "")
+    attempt = LoginAttempt(account.name, form.get("password", ""), visit.request.remote or "")
     try:
         await services.workers.run(services.logins.check_password, attempt)
         check_password(wanted, name=account.name)

@@ -9,7 +9,7 @@ from aiohttp import web
 from sqlalchemy import Connection, FromClause, func, select
 
 from sampan.errors import AlreadyExists, Conflict, InvalidArgument, SampanError
-from sampan.hub.accounts import codes, invitations, links, users
+from sampan.hub.accounts import invitations, links, two_factor, users
 from sampan.hub.accounts.names import check_password
 from sampan.hub.accounts.schema import organisations
 from sampan.hub.automation.handover import WouldStop, change_rights
@@ -208,7 +208,9 @@ async def turn_codes_off(visit: Visit) -> web.StreamResponse:
     await visit.form()
     visit.administrator()
     name = visit.text("name")
-    await visit.write(lambda connection: codes.turn_off(connection, users.get(connection, name)))
+    await visit.write(
+        lambda connection: two_factor.turn_off(connection, users.get(connection, name))
+    )
     return visit.redirect(f"/admin/users/{name}", note="codes-off")
 
 

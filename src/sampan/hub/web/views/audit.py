@@ -8,7 +8,7 @@ from sqlalchemy import Connection
 
 from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.permissions import OrgRole
-from sampan.hub.audit.entries import ACTIONS, Wanted, list_after, list_entries
+from sampan.hub.audit.entries import ACTIONS, AuditFilter, list_after, list_entries
 from sampan.hub.exchange import Paging
 from sampan.hub.tidying.rules import check_governs
 from sampan.hub.web.visit import Visit
@@ -16,8 +16,8 @@ from sampan.hub.web.visit import Visit
 PER_PAGE = 50
 
 
-def _read_filter(visit: Visit, namespace: str | None) -> Wanted:
-    return Wanted(
+def _read_filter(visit: Visit, namespace: str | None) -> AuditFilter:
+    return AuditFilter(
         namespace=namespace,
         action=visit.query("action"),
         name=visit.query("name"),
@@ -26,7 +26,7 @@ def _read_filter(visit: Visit, namespace: str | None) -> Wanted:
 
 
 async def _render_entries(
-    visit: Visit, template: str, wanted: Wanted, values: dict[str, Any]
+    visit: Visit, template: str, wanted: AuditFilter, values: dict[str, Any]
 ) -> web.Response:
     asked = visit.part(PER_PAGE)
     found, count = await visit.read(

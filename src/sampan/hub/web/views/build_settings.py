@@ -8,12 +8,12 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.automation.builds import sources
-from sampan.hub.automation.builds.rules import BRANCH, TAG, Rule
+from sampan.hub.automation.builds.rules import BRANCH, TAG, BuildRule
 from sampan.hub.automation.builds.sources import POLL_CHOICES_S
 from sampan.hub.automation.service import Automation
-from sampan.hub.web.pages import repository_path
+from sampan.hub.web.pages import make_repository_path
 from sampan.hub.web.routes import SiteRoute
-from sampan.hub.web.views.repository import frame
+from sampan.hub.web.views.repository import make_frame
 from sampan.hub.web.visit import Visit
 
 _BASE = "/r/{namespace}/{repository}/builds/settings"
@@ -27,7 +27,7 @@ POLLS = dict(
 EMPTY_ROWS = 2
 
 
-def read_rules(form: Mapping[str, str]) -> list[Rule]:
+def read_rules(form: Mapping[str, str]) -> list[BuildRule]:
     """Read the rules from the editor's rows that have a source, in order."""
     found = []
     for row in range(200):
@@ -35,7 +35,7 @@ def read_rules(form: Mapping[str, str]) -> list[Rule]:
             break
         if form[f"source-{row}"] and form.get(f"remove-{row}") != "yes":
             found.append(
-                Rule(
+                BuildRule(
                     form.get(f"type-{row}", BRANCH),
                     form[f"source-{row}"],
                     form.get(f"tag-{row}", ""),
@@ -68,7 +68,7 @@ class BuildSettingsPages:
         *,
         status: int = 200,
         wrong: str = "",
-        rules: list[Rule] | None = None,
+        rules: list[BuildRule] | None = None,
         arguments: str | None = None,
     ) -> web.Response:
         automation = self._automation
@@ -76,9 +76,9 @@ class BuildSettingsPages:
         def work(connection: Connection) -> dict[str, Any]:
             seen = visit.demand(connection)
             source = sources.get(connection, seen.repository.id)
-            held = sources.arguments_of(source, automation.sealer)
+            held = sources.read_arguments(source, automation.sealer)
             return {
-                **frame(connection, visit, seen, "builds"),
+                **make_frame(connection, visit, seen, "builds"),
                 "source": source,
                 "rules": sources.list_rules(connection, seen.repository.id),
                 "arguments": "".join(f"{name}={value}\n" for name, value in held.items()),
@@ -95,7 +95,7 @@ class BuildSettingsPages:
             "build_settings.html",
             status=status,
             wrong=wrong,
-            rows=[*values["rules"], *[Rule(BRANCH, "", "", "", "/")] * EMPTY_ROWS],
+            rows=[*values["rules"], *[BuildRule(BRANCH, "", "", "", "/")] * EMPTY_ROWS],
             kinds=(BRANCH, TAG),
             polls=POLLS,
             trigger_url=f"{base}/hooks/{source.trigger_id}",
@@ -110,7 +110,7 @@ class BuildSettingsPages:
             seen = visit.demand(connection)
             sources.get(connection, seen.repository.id)
             sources.set_rules(connection, seen.repository.id, rules)
-            return repository_path(seen.repository, "/builds/settings")
+            return make_repository_path(seen.repository, "/builds/settings")
 
         try:
             path = await visit.write(work)
@@ -128,7 +128,7 @@ class BuildSettingsPages:
             sources.set_arguments(
                 connection, seen.repository.id, arguments, self._automation.sealer
             )
-            return repository_path(seen.repository, "/builds/settings")
+            return make_repository_path(seen.repository, "/builds/settings")
 
         try:
             path = await visit.write(work)
@@ -145,7 +145,7 @@ class BuildSettingsPages:
             sources.set_poll(
                 connection, seen.repository.id, int(given) if given.isdecimal() else -1
             )
-            return repository_path(seen.repository, "/builds/settings")
+            return make_repository_path(seen.repository, "/builds/settings")
 
         return visit.redirect(await visit.write(work), note="saved")
 
@@ -155,7 +155,7 @@ class BuildSettingsPages:
         def work(connection: Connection) -> str:
             seen = visit.demand(connection)
             sources.renew_trigger(connection, seen.repository.id, self._automation.sealer)
-            return repository_path(seen.repository, "/builds/settings")
+            return make_repository_path(seen.repository, "/builds/settings")
 
         return visit.redirect(await visit.write(work), note="saved")
 
@@ -165,6 +165,6 @@ class BuildSettingsPages:
         def work(connection: Connection) -> str:
             seen = visit.demand(connection)
             sources.unlink(connection, seen.repository.id)
-            return repository_path(seen.repository, "/builds")
+            return make_repository_path(seen.repository, "/builds")
 
         return visit.redirect(await visit.write(work), note="removed")

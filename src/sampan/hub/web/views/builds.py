@@ -10,18 +10,18 @@ from markupsafe import Markup, escape
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
-from sampan.hub.accounts.standing import NotAllowed, Repository, RepositoryNotFound
+from sampan.hub.accounts.repository_access import HubRepository, MissingRight, RepositoryNotFound
 from sampan.hub.automation.builds import queue, sources
-from sampan.hub.automation.builds.queue import Build, BuildNotFound, State
+from sampan.hub.automation.builds.manual import start_again, start_builds
+from sampan.hub.automation.builds.queue import AutomatedBuild, BuildNotFound, BuildStatus
 from sampan.hub.automation.builds.remotes import parse_remote
-from sampan.hub.automation.builds.starting import start_again, start_builds
 from sampan.hub.automation.rights import find_lost_right, name_source_holder
 from sampan.hub.automation.service import Automation
 from sampan.hub.exchange import Paging
-from sampan.hub.web.pages import repository_path
+from sampan.hub.web.pages import make_repository_path
 from sampan.hub.web.routes import SiteRoute
 from sampan.hub.web.views.live import Gone, stream_log
-from sampan.hub.web.views.repository import frame
+from sampan.hub.web.views.repository import make_frame
 from sampan.hub.web.visit import SignInNeeded, Visit
 
 BUILDS_PER_PAGE = 20
@@ -29,7 +29,7 @@ SECOND_NS = 10**9
 _BASE = "/r/{namespace}/{repository}/builds"
 
 
-def took(build: Build) -> str:
+def format_duration(build: AutomatedBuild) -> str:
     """Format a build's duration like `1 min 12 s`; empty while it hasn't ended."""
     if build.started_ns is None or build.finished_ns is None:
         return ""
@@ -38,11 +38,11 @@ def took(build: Build) -> str:
     return f"{minutes} min {rest} s" if minutes else f"{rest} s"
 
 
-def _make_path(repository: Repository, tail: str = "") -> str:
-    return repository_path(repository, f"/builds{tail}")
+def _make_path(repository: HubRepository, tail: str = "") -> str:
+    return make_repository_path(repository, f"/builds{tail}")
 
 
-def _get_build(connection: Connection, visit: Visit, repository_id: int) -> Build:
+def _get_build(connection: Connection, visit: Visit, repository_id: int) -> AutomatedBuild:
     text = visit.text("id")
     if not (text.isascii() and text.isdecimal() and len(text) < 18):
         raise BuildNotFound
@@ -77,7 +77,7 @@ class BuildPages:
             )
             source = sources.find(connection, repository_id)
             return {
-                **frame(connection, visit, seen, "builds"),
+                **make_frame(connection, visit, seen, "builds"),
                 "source": source,
                 "lost": source and find_lost_right(connection, source.linked_by, repository_id),
                 "rules": sources.list_rules(connection, repository_id),
@@ -92,7 +92,7 @@ class BuildPages:
             wrong=wrong,
             url=url,
             ref=ref,
-            took=took,
+            took=format_duration,
             ready=self._automation.builds,
             **values,
         )
@@ -138,13 +138,13 @@ class BuildPages:
         def work(connection: Connection) -> dict[str, Any]:
             seen = visit.demand(connection)
             build = _get_build(connection, visit, seen.repository.id)
-            return {**frame(connection, visit, seen, "builds"), "build": build}
+            return {**make_frame(connection, visit, seen, "builds"), "build": build}
 
         values = await visit.read(work)
         build = values["build"]
-        assert isinstance(build, Build)
+        assert isinstance(build, AutomatedBuild)
         text = "" if build.is_open else (await self._read(build.id)).decode("utf-8", "replace")
-        page = visit.render("build.html", log=text, took=took, **values)
+        page = visit.render("build.html", log=text, took=format_duration, **values)
         if not build.is_open:
             return page
         return await stream_log(
@@ -163,18 +163,20 @@ class BuildPages:
         lost.
         """
 
-        def work(connection: Connection) -> Build:
+        def work(connection: Connection) -> AutomatedBuild:
             now = visit.again(connection)
             return queue.get(connection, build_id, now.demand(connection).repository.id)
 
         try:
             build = await visit.read(work)
-        except (SignInNeeded, RepositoryNotFound, NotAllowed, BuildNotFound) as error:
+        except (SignInNeeded, RepositoryNotFound, MissingRight, BuildNotFound) as error:
             raise Gone from error
         if build.is_open:
             return ""
-        kind = "good" if build.state == State.SUCCESS else "bad"
-        said = f"Build {build.state}" + (f" after {took(build)}" if took(build) else "")
+        kind = "good" if build.state == BuildStatus.SUCCESS else "bad"
+        said = f"Build {build.state}" + (
+            f" after {format_duration(build)}" if format_duration(build) else ""
+        )
         reload = Markup('<a href="">Reload the page</a>')
         return Markup('<div class="note {} ended" role="status">{}. {}</div>').format(
             kind, escape(said), reload
@@ -192,14 +194,14 @@ class BuildPages:
     async def cancel(self, visit: Visit) -> web.StreamResponse:
         await visit.form()
 
-        def work(connection: Connection) -> tuple[str, Build]:
+        def work(connection: Connection) -> tuple[str, AutomatedBuild]:
             seen = visit.demand(connection)
             build = _get_build(connection, visit, seen.repository.id)
             queue.request_cancel(connection, build)
             return _make_path(seen.repository, f"/{build.id}"), build
 
         path, build = await visit.write(work)
-        if build.state == State.RUNNING:
+        if build.state == BuildStatus.RUNNING:
             self._automation.cancel_running(build.id)
         return visit.redirect(path)
 

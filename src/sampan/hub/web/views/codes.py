@@ -5,9 +5,9 @@ from urllib.parse import quote
 from aiohttp import web
 from sqlalchemy import Connection
 
-from sampan.hub.accounts import codes, users
-from sampan.hub.accounts.codes import DIGITS, STEP_S, WrongCode
+from sampan.hub.accounts import two_factor, users
 from sampan.hub.accounts.throttle import TooManyAttempts
+from sampan.hub.accounts.two_factor import DIGITS, STEP_S, WrongCode
 from sampan.hub.accounts.users import Account
 from sampan.hub.web.visit import Visit
 
@@ -16,7 +16,7 @@ async def show(
     visit: Visit, *, status: int = 200, wrong: str = "", made: tuple[str, ...] = ()
 ) -> web.Response:
     account = visit.account()
-    left = await visit.read(lambda c: codes.count_recovery_codes(c, account.id))
+    left = await visit.read(lambda c: two_factor.count_recovery_codes(c, account.id))
     return visit.render(
         "codes.html", status=status, tab="codes", left=left, wrong=wrong, made=made, secret=""
     )
@@ -85,7 +85,7 @@ async def change(visit: Visit) -> web.StreamResponse:
         return await show(visit, made=tuple(made))
 
     def work(connection: Connection) -> Account:
-        codes.turn_off(connection, account)
+        two_factor.turn_off(connection, account)
         return users.get(connection, account.name)
 
     changed = await visit.write(work)

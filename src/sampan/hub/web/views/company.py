@@ -14,14 +14,14 @@ from sampan.hub.accounts import sessions, users
 from sampan.hub.accounts.login_tables import OIDC
 from sampan.hub.accounts.users import Account
 from sampan.hub.audit.entries import note
-from sampan.hub.automation.sealing import Sealer
+from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.company import people
-from sampan.hub.company.oidc import Arrival, Journey, NotSignedIn, Provider
-from sampan.hub.company.people import NoNameHere, Rules, TakenByAnother
-from sampan.hub.company.renewing import keep_refresh_token
+from sampan.hub.company.oidc import Arrival, Journey, NotSignedIn, OidcProvider
+from sampan.hub.company.oidc_refresh import keep_refresh_token
+from sampan.hub.company.people import AdmissionRules, NoNameHere, TakenByAnother
 from sampan.hub.web.routes import SiteRoute
 from sampan.hub.web.views.entry import refuse
-from sampan.hub.web.visit import Visit, local_path
+from sampan.hub.web.visit import Visit, keep_local_path
 
 NAME_MOST = 100
 COOKIE, LIFE_S = "sampan_company", 600
@@ -29,7 +29,7 @@ BACK = "/login/company/back"
 
 
 class CompanyPages:
-    def __init__(self, provider: Provider, rules: Rules, sealer: Sealer) -> None:
+    def __init__(self, provider: OidcProvider, rules: AdmissionRules, sealer: SecretSealer) -> None:
         self._provider = provider
         self._rules = rules
         self._sealer = sealer
@@ -45,12 +45,12 @@ class CompanyPages:
         )
 
     async def begin(self, visit: Visit) -> web.StreamResponse:
-        return await self._send_there(visit, after=local_path(visit.query("next", "/")))
+        return await self._send_there(visit, after=keep_local_path(visit.query("next", "/")))
 
     async def begin_named(self, visit: Visit) -> web.StreamResponse:
         """Begin a sign-in for somebody who has chosen the name of their new account."""
         form = await visit.form()
-        after = local_path(form.get("next", "/"))
+        after = keep_local_path(form.get("next", "/"))
         return await self._send_there(visit, after=after, name=form.get("account", "")[:NAME_MOST])
 
     async def _send_there(

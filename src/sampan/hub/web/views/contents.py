@@ -5,10 +5,10 @@ from typing import Any
 from aiohttp import web
 from sqlalchemy import Connection
 
-from sampan.hub.contents.searching import Findings, Inventory, find_images, find_inventory
+from sampan.hub.contents.search import Findings, ScanResult, find_images, find_inventory
 from sampan.hub.exchange import Paging
 from sampan.hub.repositories import tags
-from sampan.hub.web.views.repository import frame
+from sampan.hub.web.views.repository import make_frame
 from sampan.hub.web.visit import Visit
 
 PER_PAGE = 50
@@ -24,7 +24,7 @@ async def show_packages(visit: Visit) -> web.StreamResponse:
         platforms = {each.digest: each for each in tag.platforms}
         platform = platforms.get(chosen) or next(iter(tag.platforms), None)
         return {
-            **frame(connection, visit, seen, "tags"),
+            **make_frame(connection, visit, seen, "tags"),
             "tag": tag,
             "platform": platform,
             "inventory": find_inventory(connection, platform.digest) if platform else None,
@@ -51,7 +51,7 @@ async def show_packages(visit: Visit) -> web.StreamResponse:
     )
 
 
-async def find_faults(visit: Visit, inventory: Inventory | None) -> Findings:
+async def find_faults(visit: Visit, inventory: ScanResult | None) -> Findings:
     finder = visit.services.faults
     if finder is None or inventory is None:
         return Findings({}, ())

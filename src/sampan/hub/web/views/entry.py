@@ -11,26 +11,28 @@ from sampan.errors import (
     Unavailable,
 )
 from sampan.hub.accounts import invitations, links, sessions
-from sampan.hub.accounts.codes import WrongCode
 from sampan.hub.accounts.invitations import Invited
-from sampan.hub.accounts.logins import Attempt
+from sampan.hub.accounts.logins import LoginAttempt
 from sampan.hub.accounts.names import check_email, check_namespace, check_password
 from sampan.hub.accounts.second_step import TicketOver
 from sampan.hub.accounts.throttle import TooManyAttempts
+from sampan.hub.accounts.two_factor import WrongCode
 from sampan.hub.accounts.users import Account
-from sampan.hub.web.visit import Visit, local_path
+from sampan.hub.web.visit import Visit, keep_local_path
 
 
 async def show_login(visit: Visit) -> web.StreamResponse:
     if visit.caller.account is not None:
-        return visit.redirect(local_path(visit.query("next", "/")))
-    return visit.render("login.html", name="", next=local_path(visit.query("next", "/")), wrong="")
+        return visit.redirect(keep_local_path(visit.query("next", "/")))
+    return visit.render(
+        "login.html", name="", next=keep_local_path(visit.query("next", "/")), wrong=""
+    )
 
 
-async def login(visit: Visit) -> web.StreamResponse:
+async def log_in(visit: Visit) -> web.StreamResponse:
     form = await visit.form()
-    name, after = form.get("name", ""), local_path(form.get("next", "/"))
-    attempt = Attempt(name, form.get("password", ""), visit.request.remote or "")
+    name, after = form.get("name", ""), keep_local_path(form.get("next", "/"))
+    attempt = LoginAttempt(name, form.get("password", ""), visit.request.remote or "")
     services = visit.services
     try:
         account = await services.workers.run(services.logins.check_password, attempt)
@@ -57,7 +59,7 @@ def refuse(visit: Visit, page: str, error: SampanError, **values: str) -> web.Re
 async def give_code(visit: Visit) -> web.StreamResponse:
     """Finish a sign-in with a two-factor code."""
     form, services = await visit.form(), visit.services
-    ticket, after = form.get("ticket", ""), local_path(form.get("next", "/"))
+    ticket, after = form.get("ticket", ""), keep_local_path(form.get("next", "/"))
     code, address = form.get("code", ""), visit.request.remote or ""
     try:
         account = await services.workers.run(services.second_step.check, ticket, code, address)
@@ -69,7 +71,7 @@ async def give_code(visit: Visit) -> web.StreamResponse:
     return visit.redirect(after)
 
 
-async def logout(visit: Visit) -> web.StreamResponse:
+async def log_out(visit: Visit) -> web.StreamResponse:
     await visit.form()
     session_id = visit.session_id
     if session_id:
@@ -150,9 +152,9 @@ async def ask_to_confirm(visit: Visit, account: Account) -> None:
 
 ROUTES = (
     ("GET", "/login", show_login),
-    ("POST", "/login", login),
+    ("POST", "/login", log_in),
     ("POST", "/login/code", give_code),
-    ("POST", "/logout", logout),
+    ("POST", "/logout", log_out),
     ("GET", "/signup", show_sign_up),
     ("POST", "/signup", sign_up),
 )

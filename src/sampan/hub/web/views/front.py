@@ -10,14 +10,14 @@ from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.exchange import Paging
 from sampan.hub.repositories import catalog
-from sampan.hub.web.pages import static_file
-from sampan.hub.web.visit import Visit, local_path
+from sampan.hub.web.pages import read_static_file
+from sampan.hub.web.visit import Visit, keep_local_path
 
 KEEP_S = 7 * 24 * 3600
 _PER_PAGE = 20
 
 
-async def home(visit: Visit) -> web.StreamResponse:
+async def show_home(visit: Visit) -> web.StreamResponse:
     if visit.caller.account is None:
         found = await visit.read(
             lambda connection: catalog.search(connection, visit.caller, "", limit=6)
@@ -31,20 +31,20 @@ async def _show_dashboard(visit: Visit) -> web.StreamResponse:
     words = visit.query("filter")
 
     def work(connection: Connection) -> dict[str, Any]:
-        found = catalog.of_account(
+        found = catalog.list_for_account(
             connection, visit.caller, words=words, limit=asked.size, offset=asked.offset
         )
         return {
             "repositories": found.repositories,
             "part": Paging(asked.page, asked.size, found.count),
-            "starred": catalog.starred(connection, visit.caller, limit=8).repositories,
-            "organisations": organisations.of_account(connection, account.id),
+            "starred": catalog.list_starred(connection, visit.caller, limit=8).repositories,
+            "organisations": organisations.list_for_account(connection, account.id),
         }
 
     return visit.render("dashboard.html", words=words, **await visit.read(work))
 
 
-async def explore(visit: Visit) -> web.StreamResponse:
+async def show_search(visit: Visit) -> web.StreamResponse:
     asked, words = visit.part(_PER_PAGE), visit.query("q")
     order = visit.query("sort") if visit.query("sort") in catalog.ORDERINGS else "stars"
     found = await visit.read(
@@ -61,7 +61,7 @@ async def explore(visit: Visit) -> web.StreamResponse:
     )
 
 
-async def namespace(visit: Visit) -> web.StreamResponse:
+async def show_namespace(visit: Visit) -> web.StreamResponse:
     """Show the public page of an account or organisation."""
     name, asked = visit.text("name"), visit.part(_PER_PAGE)
 
@@ -70,8 +70,8 @@ async def namespace(visit: Visit) -> web.StreamResponse:
         owner = organisation or users.get(connection, name)
         role = None
         if organisation and visit.caller.id:
-            role = organisations.role_of(connection, organisation.id, visit.caller.id)
-        found = catalog.in_namespace(
+            role = organisations.find_role(connection, organisation.id, visit.caller.id)
+        found = catalog.list_in_namespace(
             connection, visit.caller, name, limit=asked.size, offset=asked.offset
         )
         return {
@@ -86,15 +86,15 @@ async def namespace(visit: Visit) -> web.StreamResponse:
     return visit.render("namespace.html", tab="repositories", **await visit.read(work))
 
 
-async def theme(visit: Visit) -> web.StreamResponse:
+async def switch_theme(visit: Visit) -> web.StreamResponse:
     form = await visit.form()
     visit.choose_theme(form.get("theme", ""))
-    return visit.redirect(local_path(form.get("next", "/")))
+    return visit.redirect(keep_local_path(form.get("next", "/")))
 
 
-async def static(request: web.Request) -> web.StreamResponse:
+async def send_static(request: web.Request) -> web.StreamResponse:
     name = request.match_info["name"]
-    body = static_file(name)
+    body = read_static_file(name)
     if body is None:
         raise web.HTTPNotFound
     kind = mimetypes.guess_type(name)[0] or "application/octet-stream"
@@ -108,14 +108,14 @@ async def static(request: web.Request) -> web.StreamResponse:
     )
 
 
-async def favicon(visit: Visit) -> web.StreamResponse:
+async def send_favicon(visit: Visit) -> web.StreamResponse:
     return visit.redirect("/static/sampan.svg")
 
 
 ROUTES = (
-    ("GET", "/", home),
-    ("GET", "/explore", explore),
-    ("GET", "/u/{name}", namespace),
-    ("POST", "/theme", theme),
-    ("GET", "/favicon.ico", favicon),
+    ("GET", "/", show_home),
+    ("GET", "/explore", show_search),
+    ("GET", "/u/{name}", show_namespace),
+    ("POST", "/theme", switch_theme),
+    ("GET", "/favicon.ico", send_favicon),
 )

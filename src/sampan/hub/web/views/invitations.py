@@ -15,7 +15,7 @@ from sampan.hub.web.visit import Visit
 MOST_AT_ONCE = 50
 
 
-async def to_organisation(visit: Visit) -> web.StreamResponse:
+async def invite_to_organisation(visit: Visit) -> web.StreamResponse:
     form = await visit.form()
     organisation = await visit.read(lambda c: enter(c, visit, as_owner=True)[0])
     try:
@@ -27,7 +27,7 @@ async def to_organisation(visit: Visit) -> web.StreamResponse:
     return visit.redirect(f"/u/{organisation.name}/members", note=_note(form))
 
 
-async def to_hub(visit: Visit) -> web.StreamResponse:
+async def invite_to_hub(visit: Visit) -> web.StreamResponse:
     form = await visit.form()
     visit.administrator()
     try:
@@ -87,8 +87,8 @@ async def accept(visit: Visit) -> web.StreamResponse:
 
 
 ROUTES = (
-    ("POST", "/u/{name}/invitations", to_organisation),
-    ("POST", "/admin/invitations", to_hub),
+    ("POST", "/u/{name}/invitations", invite_to_organisation),
+    ("POST", "/admin/invitations", invite_to_hub),
     ("GET", "/invitation/{secret}", show),
     ("POST", "/invitation/{secret}", accept),
 )

@@ -10,7 +10,7 @@ from sampan.errors import InvalidArgument, Unsupported
 from sampan.hub.accounts import links, users
 from sampan.hub.accounts.names import check_password
 from sampan.hub.accounts.users import Account
-from sampan.hub.mail.letters import Letter, Writer
+from sampan.hub.mail.letters import Letter, LetterWriter
 from sampan.hub.web.visit import Visit
 
 MOST_AT_ONCE = 5  # accounts of one address
@@ -20,7 +20,7 @@ async def show_forgot(visit: Visit) -> web.StreamResponse:
     return visit.render("forgot.html", sent=False, name=visit.query("name"))
 
 
-async def forgot(visit: Visit) -> web.StreamResponse:
+async def send_reset_link(visit: Visit) -> web.StreamResponse:
     """E-mail a link for a new password; the answer doesn't reveal whether the account exists."""
     form, post = await visit.form(), visit.services.post
     if not post.is_on:
@@ -33,7 +33,7 @@ async def forgot(visit: Visit) -> web.StreamResponse:
     return visit.render("forgot.html", sent=True, name=given)
 
 
-def _write_letters(connection: Connection, writer: Writer, given: str) -> list[Letter]:
+def _write_letters(connection: Connection, writer: LetterWriter, given: str) -> list[Letter]:
     if "@" in given:
         found = users.list_by_email(connection, given)
     else:
@@ -48,7 +48,7 @@ def _write_letters(connection: Connection, writer: Writer, given: str) -> list[L
     return letters
 
 
-def _write_letter(connection: Connection, writer: Writer, account: Account) -> Letter:
+def _write_letter(connection: Connection, writer: LetterWriter, account: Account) -> Letter:
     if account.password_hash is None and (account.by_ldap or account.by_oidc):
         return writer.company_password(account)
     secret = links.create_for(connection, links.PASSWORD, account)
@@ -91,7 +91,7 @@ async def confirm(visit: Visit) -> web.StreamResponse:
 
 ROUTES = (
     ("GET", "/forgot", show_forgot),
-    ("POST", "/forgot", forgot),
+    ("POST", "/forgot", send_reset_link),
     ("GET", "/password/{secret}", show_password),
     ("POST", "/password/{secret}", set_password),
     ("GET", "/confirm/{secret}", show_confirm),

@@ -9,13 +9,13 @@ from sampan.errors import InvalidArgument
 from sampan.hub.accounts import organisation_tokens as tokens
 from sampan.hub.accounts.limits import make_limits
 from sampan.hub.accounts.organisations import Organisation
-from sampan.hub.accounts.permissions import Scope
-from sampan.hub.accounts.users import now_ns
+from sampan.hub.accounts.permissions import TokenScope
+from sampan.hub.accounts.users import get_now_ns
 from sampan.hub.web.views.organisations import enter
 from sampan.hub.web.views.tokens import LIVES, SCOPES, end_ns
 from sampan.hub.web.visit import Visit
 
-OFFERED = (Scope.READ, Scope.WRITE)
+OFFERED = (TokenScope.READ, TokenScope.WRITE)
 
 
 async def show(visit: Visit, *, status: int = 200, wrong: str = "", made: str = "") -> web.Response:
@@ -30,7 +30,7 @@ async def show(visit: Visit, *, status: int = 200, wrong: str = "", made: str = 
         tab="tokens",
         role=True,
         owns=True,
-        now_ns=now_ns(),
+        now_ns=get_now_ns(),
         scopes={scope: SCOPES[scope][0] for scope in OFFERED},
         lives=LIVES,
         wrong=wrong,
@@ -42,7 +42,7 @@ async def show(visit: Visit, *, status: int = 200, wrong: str = "", made: str = 
 async def create(visit: Visit) -> web.StreamResponse:
     """Create a token and show its value, which no later page does."""
     form = await visit.form()
-    scope = Scope.WRITE if form.get("scope") == Scope.WRITE.value else Scope.READ
+    scope = TokenScope.WRITE if form.get("scope") == TokenScope.WRITE.value else TokenScope.READ
 
     def work(connection: Connection) -> str:
         found, _ = enter(connection, visit, as_owner=True)

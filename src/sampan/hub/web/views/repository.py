@@ -7,13 +7,13 @@ from sqlalchemy import Connection
 
 from sampan.errors import DataLoss
 from sampan.hub.accounts.permissions import Right
-from sampan.hub.accounts.standing import Seen
+from sampan.hub.accounts.repository_access import Seen
 from sampan.hub.exchange import Paging
-from sampan.hub.repositories import attached, catalog, edits, tags
-from sampan.hub.repositories.history import Step, history
+from sampan.hub.repositories import attachments, catalog, edits, tags
+from sampan.hub.repositories.history import HistoryLine, pair_with_layers
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import releases
-from sampan.hub.web.pages import repository_path
+from sampan.hub.web.pages import make_repository_path
 from sampan.hub.web.visit import Visit
 from sampan.lib.dataclass import dataclass
 
@@ -43,17 +43,17 @@ REPOSITORY_TABS: tuple[Tab, ...] = (
 )
 
 
-def tabs_for(seen: Seen, tabs: tuple[Tab, ...] = REPOSITORY_TABS) -> list[Tab]:
+def list_tabs(seen: Seen, tabs: tuple[Tab, ...] = REPOSITORY_TABS) -> list[Tab]:
     return [tab for tab in tabs if seen.may(tab.needs)]
 
 
-def frame(connection: Connection, visit: Visit, seen: Seen, tab: str) -> dict[str, Any]:
+def make_frame(connection: Connection, visit: Visit, seen: Seen, tab: str) -> dict[str, Any]:
     """Return the template values for the head and tabs of a repository's pages."""
     return {
         "seen": seen,
         "repository": seen.repository,
-        "shown": shown_name(seen),
-        "tabs": tabs_for(seen),
+        "shown": format_pull_name(seen),
+        "tabs": list_tabs(seen),
         "tab": tab,
         "starred": catalog.has_starred(connection, visit.caller, seen.repository.id),
         "may_push": seen.may(Right.PUSH),
@@ -63,18 +63,18 @@ def frame(connection: Connection, visit: Visit, seen: Seen, tab: str) -> dict[st
     }
 
 
-def shown_name(seen: Seen) -> str:
+def format_pull_name(seen: Seen) -> str:
     """Return the repository's name as `docker pull` takes it: without `library/`."""
     found = seen.repository
     return found.name if found.namespace == "library" else found.path
 
 
-async def overview(visit: Visit) -> web.StreamResponse:
+async def show_overview(visit: Visit) -> web.StreamResponse:
     def work(connection: Connection) -> dict[str, Any]:
         seen = visit.see(connection)
         newest, count = tags.list_tags(connection, seen.repository.id, limit=6, attached=False)
         return {
-            **frame(connection, visit, seen, "overview"),
+            **make_frame(connection, visit, seen, "overview"),
             "newest": newest,
             "tag_count": count,
             "to_pull": tags.find_newest(connection, seen.repository.id),
@@ -101,9 +101,9 @@ async def show_tags(visit: Visit) -> web.StreamResponse:
         )
         _, others = tags.list_tags(connection, seen.repository.id, limit=0, attached=True)
         return {
-            **frame(connection, visit, seen, "tags"),
+            **make_frame(connection, visit, seen, "tags"),
             "found": found,
-            "beside": attached.of_tags(connection, seen.repository.id, found),
+            "beside": attachments.list_for_tags(connection, seen.repository.id, found),
             "others": others,
             "only_attached": only_attached,
             "part": Paging(asked.page, asked.size, count),
@@ -124,19 +124,19 @@ async def show_tag(visit: Visit) -> web.StreamResponse:
         platform = platform or (tag.platforms[0] if tag.platforms else None)
         image = tags.get_image(connection, seen.repository.id, platform) if platform else None
         return {
-            **frame(connection, visit, seen, "tags"),
+            **make_frame(connection, visit, seen, "tags"),
             "tag": tag,
             "image": image,
-            "beside": attached.of_image(connection, seen.repository.id, tag),
+            "beside": attachments.list_for_image(connection, seen.repository.id, tag),
         }
 
     values = await visit.read(work)
     image = values["image"]
-    steps: list[Step] = []
-    if isinstance(image, tags.Image):
+    steps: list[HistoryLine] = []
+    if isinstance(image, tags.ImageDetails):
         services = visit.services
         config = await services.workers.run(_read_config, services.storage, image.config_digest)
-        steps = history(config, image.layers)
+        steps = pair_with_layers(config, image.layers)
     knows_faults = visit.services.faults is not None
     return visit.render("tag.html", steps=steps, knows_faults=knows_faults, **values)
 
@@ -153,7 +153,7 @@ def _read_config(storage: StorageDriver, digest: str) -> bytes:
         return b""
 
 
-async def star(visit: Visit) -> web.StreamResponse:
+async def set_star(visit: Visit) -> web.StreamResponse:
     form = await visit.form()
     visit.account()
 
@@ -166,13 +166,13 @@ async def star(visit: Visit) -> web.StreamResponse:
         return seen
 
     seen = await visit.write(work)
-    return visit.redirect(repository_path(seen.repository))
+    return visit.redirect(make_repository_path(seen.repository))
 
 
 _BASE = "/r/{namespace}/{repository}"
 ROUTES = (
-    ("GET", _BASE, overview),
+    ("GET", _BASE, show_overview),
     ("GET", _BASE + "/tags", show_tags),
     ("GET", _BASE + "/tags/{tag}", show_tag),
-    ("POST", _BASE + "/star", star),
+    ("POST", _BASE + "/star", set_star),
 )

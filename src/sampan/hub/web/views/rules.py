@@ -9,12 +9,12 @@ from sqlalchemy import Connection
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.permissions import OrgRole
-from sampan.hub.accounts.standing import Seen
+from sampan.hub.accounts.repository_access import Seen
 from sampan.hub.exchange import describe_error
 from sampan.hub.tidying import rules, tidier
-from sampan.hub.tidying.retention import BadRule, Retention, check
-from sampan.hub.web.pages import repository_path
-from sampan.hub.web.views.repository import frame
+from sampan.hub.tidying.retention import BadTagRule, Retention, check
+from sampan.hub.web.pages import make_repository_path
+from sampan.hub.web.views.repository import make_frame
 from sampan.hub.web.visit import Visit
 
 NUMBERS = ("newest", "younger_days", "pulled_days")
@@ -27,7 +27,7 @@ def read_rule(form: dict[str, str]) -> Retention:
     for name in NUMBERS:
         text = form.get(name, "")
         if text and not (text.isascii() and text.isdecimal() and len(text) < 7):
-            raise BadRule(f"{text!r} is no number")
+            raise BadTagRule(f"{text!r} is no number")
         numbers[name] = int(text) if text else None
     patterns = {name: tuple(form.get(name, "").split()) for name in PATTERNS}
     return check(msgspec.convert(numbers | patterns, Retention))
@@ -55,11 +55,11 @@ async def show(visit: Visit, *, status: int = 200, **more: Any) -> web.Response:
     def work(connection: Connection) -> dict[str, Any]:
         seen = visit.demand(connection)
         found = seen.repository
-        own = rules.retention_of(connection, found.id)
-        inherited = rules.namespace_retention(connection, found.namespace)
+        own = rules.read_retention(connection, found.id)
+        inherited = rules.read_namespace_retention(connection, found.namespace)
         return {
-            **frame(connection, visit, seen, "rules"),
-            "immutable": " ".join(rules.immutable_of(connection, found.id)),
+            **make_frame(connection, visit, seen, "rules"),
+            "immutable": " ".join(rules.read_immutable(connection, found.id)),
             "has_rule": own is not None,
             "inherited": inherited,
             "rule": show_rule(own or inherited),
@@ -92,7 +92,7 @@ async def save_immutable(visit: Visit) -> web.StreamResponse:
         return await show(visit, status=400, wrong=describe_error(error), **given)
     if fitting is not None:
         return await show(visit, fitting=fitting, **given)
-    return visit.redirect(repository_path(seen.repository, "/rules"), note="saved")
+    return visit.redirect(make_repository_path(seen.repository, "/rules"), note="saved")
 
 
 async def save_retention(visit: Visit) -> web.StreamResponse:
@@ -121,7 +121,7 @@ async def save_retention(visit: Visit) -> web.StreamResponse:
     if rule is not None and decisions is not None:
         shown: dict[str, Any] = {"rule": show_rule(None) | form, "seen_rule": write_seen(rule)}
         return await show(visit, decisions=decisions, **shown)
-    return visit.redirect(repository_path(seen.repository, "/rules"), note="saved")
+    return visit.redirect(make_repository_path(seen.repository, "/rules"), note="saved")
 
 
 async def show_namespace(visit: Visit, *, status: int = 200, **more: Any) -> web.Response:
@@ -131,7 +131,7 @@ async def show_namespace(visit: Visit, *, status: int = 200, **more: Any) -> web
     def work(connection: Connection) -> dict[str, Any]:
         rules.check_governs(connection, visit.caller, name)
         organisation = organisations.find(connection, name)
-        rule = rules.namespace_retention(connection, name)
+        rule = rules.read_namespace_retention(connection, name)
         return {
             "organisation": organisation,
             "owner": organisation or users.get(connection, name),

@@ -9,8 +9,8 @@ from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.hub.accounts import organisations, teams, users
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.db.schema import ORGANISATION
-from sampan.hub.web.pages import repository_path
-from sampan.hub.web.views.repository import frame
+from sampan.hub.web.pages import make_repository_path
+from sampan.hub.web.views.repository import make_frame
 from sampan.hub.web.visit import Visit
 
 ROLES = {
@@ -26,9 +26,9 @@ async def show(visit: Visit, *, status: int = 200, wrong: str = "", name: str = 
         found = seen.repository
         owned_by_org = found.kind == ORGANISATION
         return {
-            **frame(connection, visit, seen, "sharing"),
-            "people": teams.collaborators_on(connection, found.id),
-            "granted": teams.team_roles_on(connection, found.id),
+            **make_frame(connection, visit, seen, "sharing"),
+            "people": teams.list_collaborators(connection, found.id),
+            "granted": teams.list_team_roles(connection, found.id),
             "teams": teams.list_teams(connection, found.namespace_id) if owned_by_org else [],
             "by_organisation": owned_by_org,
         }
@@ -48,7 +48,7 @@ async def set_person(visit: Visit) -> web.StreamResponse:
         account = users.get(connection, name)
         role = _parse_role(form.get("role", ""))
         teams.set_collaborator(connection, seen.repository.id, account, role)
-        return repository_path(seen.repository, "/collaborators")
+        return make_repository_path(seen.repository, "/collaborators")
 
     try:
         path = await visit.write(work)
@@ -67,7 +67,7 @@ async def set_team(visit: Visit) -> web.StreamResponse:
             raise NotFound("teams belong to organisations")
         team = teams.get(connection, found, form.get("team", ""))
         teams.set_team_role(connection, seen.repository.id, team, _parse_role(form.get("role", "")))
-        return repository_path(seen.repository, "/collaborators")
+        return make_repository_path(seen.repository, "/collaborators")
 
     return visit.redirect(await visit.write(work), note="saved")
 

@@ -52,7 +52,7 @@ async def show(visit: Visit, *, status: int = 200, wrong: str = "") -> web.Respo
             "owns": owns,
             "team": team,
             "people": teams.list_members(connection, team),
-            "repositories": teams.roles_of_team(connection, team),
+            "repositories": teams.list_roles_of_team(connection, team),
         }
 
     values = await visit.read(work)

@@ -4,17 +4,17 @@ from aiohttp import web
 
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import access_tokens
-from sampan.hub.accounts.permissions import Scope
-from sampan.hub.accounts.users import now_ns
+from sampan.hub.accounts.permissions import TokenScope
+from sampan.hub.accounts.users import get_now_ns
 from sampan.hub.web.visit import Visit
 
 DAY_NS = 24 * 3600 * 10**9
 LIVES = {"30": "30 days", "90": "90 days", "365": "a year", "": "never"}
 SCOPES = {
-    Scope.READ: ("Read", "pull everything that you can pull"),
-    Scope.WRITE: ("Read and write", "pull and push"),
-    Scope.ADMIN: ("Everything", "also delete, change settings, make tokens"),
-    Scope.PUBLIC_READ: ("Public only", "pull public repositories"),
+    TokenScope.READ: ("Read", "pull everything that you can pull"),
+    TokenScope.WRITE: ("Read and write", "pull and push"),
+    TokenScope.ADMIN: ("Everything", "also delete, change settings, make tokens"),
+    TokenScope.PUBLIC_READ: ("Public only", "pull public repositories"),
 }
 
 
@@ -28,7 +28,7 @@ async def show(visit: Visit, *, status: int = 200, wrong: str = "", made: str = 
         status=status,
         tab="tokens",
         tokens=found,
-        now_ns=now_ns(),
+        now_ns=get_now_ns(),
         scopes=SCOPES,
         lives=LIVES,
         wrong=wrong,
@@ -59,12 +59,12 @@ async def create(visit: Visit) -> web.StreamResponse:
 def end_ns(days: str) -> int | None:
     if days not in LIVES:
         raise InvalidArgument("choose when the token ends")
-    return now_ns() + int(days) * DAY_NS if days else None
+    return get_now_ns() + int(days) * DAY_NS if days else None
 
 
-def _parse_scope(text: str) -> Scope:
+def _parse_scope(text: str) -> TokenScope:
     try:
-        return Scope(text)
+        return TokenScope(text)
     except ValueError:
         raise InvalidArgument("choose what the token may do") from None
 

@@ -11,23 +11,23 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import AlreadyExists, Conflict, InvalidArgument
-from sampan.hub.accounts.standing import Repository
-from sampan.hub.automation.rights import may_act, name_webhook_holder
+from sampan.hub.accounts.repository_access import HubRepository
+from sampan.hub.automation.rights import can_act, name_webhook_holder
 from sampan.hub.automation.service import Automation
 from sampan.hub.automation.webhooks import deliveries, hooks
 from sampan.hub.automation.webhooks.hooks import Webhook, WebhookNotFound
 from sampan.hub.exchange import Paging
-from sampan.hub.web.pages import repository_path
+from sampan.hub.web.pages import make_repository_path
 from sampan.hub.web.routes import SiteRoute
-from sampan.hub.web.views.repository import frame
+from sampan.hub.web.views.repository import make_frame
 from sampan.hub.web.visit import Visit
 
 DELIVERIES_PER_PAGE = 20
 _BASE = "/r/{namespace}/{repository}/webhooks"
 
 
-def _make_path(repository: Repository, found: Webhook | None = None, tail: str = "") -> str:
-    return repository_path(repository, f"/webhooks/{found.id}{tail}" if found else "/webhooks")
+def _make_path(repository: HubRepository, found: Webhook | None = None, tail: str = "") -> str:
+    return make_repository_path(repository, f"/webhooks/{found.id}{tail}" if found else "/webhooks")
 
 
 def _read_number(visit: Visit, name: str) -> int:
@@ -41,7 +41,7 @@ def _get_webhook(connection: Connection, visit: Visit) -> tuple[dict[str, Any], 
     """Return the template values of the page's head, and the webhook in the path."""
     seen = visit.demand(connection)
     found = hooks.get(connection, seen.repository.id, _read_number(visit, "id"))
-    return frame(connection, visit, seen, "webhooks"), found
+    return make_frame(connection, visit, seen, "webhooks"), found
 
 
 class WebhookPages:
@@ -78,12 +78,12 @@ class WebhookPages:
             last = {each.id: deliveries.list_deliveries(connection, each.id, limit=1)[0]
                     for each in listed}  # fmt: skip
             return {
-                **frame(connection, visit, seen, "webhooks"),
+                **make_frame(connection, visit, seen, "webhooks"),
                 "hooks": listed,
                 "on": {
                     each.id
                     for each in listed
-                    if may_act(connection, each.creator, each.repository_id)
+                    if can_act(connection, each.creator, each.repository_id)
                 },
                 "last": {key: found[0] for key, found in last.items() if found},
             }
@@ -135,7 +135,7 @@ class WebhookPages:
                 **values,
                 "hook": found,
                 "is_on": found.is_active
-                and may_act(connection, found.creator, found.repository_id),
+                and can_act(connection, found.creator, found.repository_id),
                 "listed": listed,
                 "last": last,
                 "part": part,

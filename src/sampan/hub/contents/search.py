@@ -5,8 +5,8 @@ from typing import Protocol
 
 from sqlalchemy import ColumnElement, Connection, Subquery, and_, or_, select, union_all
 
-from sampan.hub.accounts.standing import visible
-from sampan.hub.accounts.users import Caller
+from sampan.hub.accounts.repository_access import match_visible
+from sampan.hub.accounts.users import Principal
 from sampan.hub.contents.schema import packages, scans
 from sampan.hub.db.rows import count_rows
 from sampan.hub.db.schema import (
@@ -23,7 +23,7 @@ PAGE = 50
 
 
 @dataclass(frozen=True, slots=True)
-class Package:
+class InstalledPackage:
     """An installed package; `origin` is its source package, which distributions' reports name."""
 
     kind: str
@@ -34,18 +34,18 @@ class Package:
 
 
 @dataclass(frozen=True, slots=True)
-class Inventory:
+class ScanResult:
     """The result of scanning one image; `problem` says why the scan failed."""
 
     distribution: str
     release: str
     title: str
     problem: str
-    packages: tuple[Package, ...]
+    packages: tuple[InstalledPackage, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
+class Vulnerability:
     """A vulnerability; `fixed` is the source package's version that fixes it, "" if none yet."""
 
     id: str
@@ -61,17 +61,17 @@ class Findings:
     that no report covers.
     """
 
-    faults: Mapping[Package, Sequence[Fault]]
+    faults: Mapping[InstalledPackage, Sequence[Vulnerability]]
     unchecked: tuple[str, ...]
 
 
 class FaultFinder(Protocol):
     """Looks up vulnerabilities for pages and the API; blocks."""
 
-    def find(self, inventory: Inventory) -> Findings: ...
+    def find(self, inventory: ScanResult) -> Findings: ...
 
 
-def check_nothing(inventory: Inventory) -> Findings:
+def check_nothing(inventory: ScanResult) -> Findings:
     """Return the findings for a hub without reports: every kind of package is unchecked."""
     return Findings({}, tuple(sorted({each.kind for each in inventory.packages})))
 
@@ -100,7 +100,7 @@ _COLUMNS = (
 )
 
 
-def find_inventory(connection: Connection, digest: str) -> Inventory | None:
+def find_inventory(connection: Connection, digest: str) -> ScanResult | None:
     """Return an image's scan, or None before there is one. Checks no rights."""
     row = connection.execute(select(scans).where(scans.c.digest == digest)).first()
     if row is None:
@@ -108,17 +108,17 @@ def find_inventory(connection: Connection, digest: str) -> Inventory | None:
     found = connection.execute(
         select(*_COLUMNS).where(packages.c.digest == digest).order_by(packages.c.number)
     )
-    return Inventory(
+    return ScanResult(
         row.distribution,
         row.release,
         row.title,
         row.problem,
-        tuple(Package(*each) for each in found),
+        tuple(InstalledPackage(*each) for each in found),
     )
 
 
 def find_images(
-    connection: Connection, caller: Caller, words: str, *, limit: int = PAGE, offset: int = 0
+    connection: Connection, caller: Principal, words: str, *, limit: int = PAGE, offset: int = 0
 ) -> tuple[Sequence[Hit], int]:
     """Return one page of images that have a package, and the number of all.
 
@@ -151,7 +151,7 @@ def find_images(
                 manifests.c.digest == leads.c.digest,
             ),
         )
-        .where(wanted, visible(caller), ~repositories.c.is_pending)
+        .where(wanted, match_visible(caller), ~repositories.c.is_pending)
     )
     count = count_rows(connection, query)
     order = (namespaces.c.name, repositories.c.name, leads.c.pushed_ns.desc(), leads.c.tag)

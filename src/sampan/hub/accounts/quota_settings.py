@@ -19,7 +19,7 @@ UNLIMITED = 0  # in the table
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class DefaultQuotas:
     """The default quotas; `private_repositories` counts for each account and organisation."""
 
     private_repositories: int | None = None
@@ -55,7 +55,7 @@ class PrivateFull(Denied):
         super().__init__(f"{name} may have at most {what} on this hub")
 
 
-def quota_of(connection: Connection, name: str, plan: Plan) -> int | None:
+def find_quota(connection: Connection, name: str, plan: DefaultQuotas) -> int | None:
     """Return the storage quota in bytes of a namespace, which needn't exist yet."""
     row = connection.execute(
         select(namespaces.c.kind, namespaces.c.quota_bytes).where(namespaces.c.name == name)
@@ -66,7 +66,7 @@ def quota_of(connection: Connection, name: str, plan: Plan) -> int | None:
     return plan.account_bytes if is_account else plan.organisation_bytes
 
 
-def used_bytes(connection: Connection, name: str) -> int:
+def count_used_bytes(connection: Connection, name: str) -> int:
     mine = (
         select(repositories.c.id)
         .join(namespaces, namespaces.c.id == repositories.c.namespace_id)
@@ -82,12 +82,14 @@ def used_bytes(connection: Connection, name: str) -> int:
     return sum(int(connection.execute(each).scalar_one()) for each in (in_blobs, in_manifests))
 
 
-def check_storage(connection: Connection, name: str, plan: Plan, *, more_bytes: int = 0) -> None:
+def check_storage(
+    connection: Connection, name: str, plan: DefaultQuotas, *, more_bytes: int = 0
+) -> None:
     """Raise StorageFull if the use, with this transaction's and `more_bytes`, is over the quota."""
-    quota = quota_of(connection, name, plan)
+    quota = find_quota(connection, name, plan)
     if quota is None:
         return
-    used = used_bytes(connection, name)
+    used = count_used_bytes(connection, name)
     if used + more_bytes > quota:
         raise StorageFull(name, used, quota)
 
@@ -102,7 +104,7 @@ def count_private(connection: Connection, namespace_id: int) -> int:
     ).scalar_one()
 
 
-def check_private(connection: Connection, name: str, plan: Plan) -> None:
+def check_private(connection: Connection, name: str, plan: DefaultQuotas) -> None:
     """Raise PrivateFull unless the namespace may have one more private repository."""
     if plan.private_repositories is None:
         return
@@ -114,11 +116,13 @@ def check_private(connection: Connection, name: str, plan: Plan) -> None:
         raise PrivateFull(name, plan.private_repositories)
 
 
-def holdings_of(connection: Connection, name: str, namespace_id: int, plan: Plan) -> Holdings:
+def read_holdings(
+    connection: Connection, name: str, namespace_id: int, plan: DefaultQuotas
+) -> Holdings:
     return Holdings(
         name,
-        used_bytes(connection, name),
-        quota_of(connection, name, plan),
+        count_used_bytes(connection, name),
+        find_quota(connection, name, plan),
         count_private(connection, namespace_id),
         plan.private_repositories,
     )

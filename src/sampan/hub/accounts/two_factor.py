@@ -19,10 +19,10 @@ from sqlalchemy import Connection, delete, func, insert, select, update
 
 from sampan.errors import Conflict, DataLoss, Unauthenticated
 from sampan.hub.accounts.login_tables import recovery_codes, second_factors
-from sampan.hub.accounts.passwords import fingerprint
+from sampan.hub.accounts.passwords import hash_secret
 from sampan.hub.accounts.users import Account, end_sessions
 from sampan.hub.audit.entries import note
-from sampan.hub.automation.sealing import Sealer
+from sampan.hub.automation.sealing import SecretSealer
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -47,7 +47,7 @@ class NoCodes(Conflict):
 class Codes:
     """Sets up and checks two-factor codes, in the caller's transaction. `clock` is Unix time."""
 
-    def __init__(self, sealer: Sealer, *, clock: Callable[[], float] = time.time) -> None:
+    def __init__(self, sealer: SecretSealer, *, clock: Callable[[], float] = time.time) -> None:
         self._sealer = sealer
         self._clock = clock
 
@@ -81,7 +81,7 @@ class Codes:
             return
         spoken = "".join(code.lower().replace("-", "").split())
         mine = recovery_codes.c.account_id == account.id
-        known = mine & (recovery_codes.c.fingerprint == fingerprint(spoken))
+        known = mine & (recovery_codes.c.fingerprint == hash_secret(spoken))
         if not connection.execute(delete(recovery_codes).where(known)).rowcount:
             raise WrongCode
         left = connection.execute(select(func.count()).select_from(recovery_codes).where(mine))
@@ -99,7 +99,7 @@ class Codes:
         made = []
         for _ in range(RECOVERY_CODES):
             spoken = base64.b32encode(secrets.token_bytes(_RECOVERY_BYTES)).decode().lower()
-            mark = fingerprint(spoken)
+            mark = hash_secret(spoken)
             connection.execute(
                 insert(recovery_codes).values(fingerprint=mark, account_id=account_id)
             )

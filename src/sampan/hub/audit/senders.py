@@ -21,7 +21,7 @@ class Asker:
 _asker: ContextVar[Asker | None] = ContextVar("asker", default=None)
 
 
-def current() -> Asker:
+def get_sender() -> Asker:
     """Return the sender of the present request; an empty one for commands and background work."""
     return _asker.get() or Asker()
 

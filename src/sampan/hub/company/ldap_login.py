@@ -11,16 +11,16 @@ from typing import Protocol
 from sampan.errors import Unavailable
 from sampan.hub.accounts.users import Account
 from sampan.hub.company import people
-from sampan.hub.company.leaving import apply_change, find_changes, list_linked
-from sampan.hub.company.people import Person, Rules
-from sampan.hub.db.engine import Database
+from sampan.hub.company.people import AdmissionRules, Person
+from sampan.hub.company.suspension import apply_change, find_changes, list_linked
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
 
-class Directory(Protocol):
+class DirectoryLookup(Protocol):
     """The part of directory.py that is needed here; that module loads ldap3."""
 
     @property
@@ -35,9 +35,9 @@ class Directory(Protocol):
 class DirectoryDoor:
     """Implements the directory that accounts/logins.py asks. Blocking and thread-safe."""
 
-    directory: Directory
-    rules: Rules
-    database: Database
+    directory: DirectoryLookup
+    rules: AdmissionRules
+    database: HubDatabase
 
     def is_for(self, account: Account | None) -> bool:
         """Return whether the directory is asked; never for an administrator that the hub made."""

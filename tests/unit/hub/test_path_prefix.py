@@ -6,8 +6,8 @@ import re
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.hub.below import put_below
-from sampan.hub.config import BadUsage, load
+from sampan.hub.config import BadHubUsage, load
+from sampan.hub.path_prefix import put_below
 from sampan.hub.wiring import Hub
 from unit.hub.whole import PASSWORD, Visitor, WholeHub
 
@@ -74,5 +74,5 @@ def test_a_path_that_the_hub_itself_has_is_refused(tmp_path):
     config = load(["--root", str(tmp_path), "--public-url", "http://example.org/r"])
     with pytest.raises(InvalidArgument, match="pages of its own below /r"):
         asyncio.run(Hub(config).__aenter__())
-    with pytest.raises(BadUsage, match="plain"):
+    with pytest.raises(BadHubUsage, match="plain"):
         load(["--root", str(tmp_path), "--public-url", 'http://example.org/a"b'])

@@ -16,9 +16,9 @@ from sqlalchemy import ColumnElement, Connection, select, update
 from sampan.hub.accounts import access_tokens, users
 from sampan.hub.accounts.login_tables import OIDC, outside_logins
 from sampan.hub.accounts.schema import accounts, organisations, team_members, teams
-from sampan.hub.accounts.users import Account, now_ns
+from sampan.hub.accounts.users import Account, get_now_ns
 from sampan.hub.company import people
-from sampan.hub.company.people import Person, Rules
+from sampan.hub.company.people import AdmissionRules, Person
 from sampan.hub.company.settings import TeamRule
 from sampan.hub.db.schema import namespaces
 from sampan.lib.dataclass import dataclass
@@ -28,7 +28,7 @@ WARNED_DAYS = 3  # before the account rests
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class AccountChange:
     """An account that differs from the directory; `person` is None if they have left."""
 
     account_id: int
@@ -46,8 +46,8 @@ def list_linked(connection: Connection, provider: str) -> dict[str, str]:
 
 
 def find_changes(
-    connection: Connection, rules: Rules, found: Mapping[str, Person | None]
-) -> list[Change]:
+    connection: Connection, rules: AdmissionRules, found: Mapping[str, Person | None]
+) -> list[AccountChange]:
     """Find the accounts of the subjects in `found` that differ from the directory's answer."""
     mapped, members = read_mapped_teams(connection, rules.teams)
     rows = connection.execute(
@@ -69,7 +69,7 @@ def find_changes(
             moved = wanted & mapped != members.get(row.account_id, set())
             differs = row.is_gone or (row.is_active and moved)
         if differs:
-            changes.append(Change(row.account_id, person))
+            changes.append(AccountChange(row.account_id, person))
     return changes
 
 
@@ -98,24 +98,26 @@ def read_mapped_teams(
     return mapped, members
 
 
-def apply_change(connection: Connection, rules: Rules, change: Change) -> None:
+def apply_change(connection: Connection, rules: AdmissionRules, change: AccountChange) -> None:
     account = users.find_by_id(connection, change.account_id)
     if account is None:
         return
     if change.person is None:
-        let_rest(connection, rules.provider, account, "not in the company's directory any more")
+        suspend_until_seen(
+            connection, rules.provider, account, "not in the company's directory any more"
+        )
         return
     people.note_seen(connection, rules.provider, account)
     people.join_teams(connection, account, change.person.groups, rules.teams)
 
 
-def rest_the_unseen(connection: Connection, provider: str, days: int) -> None:
+def suspend_unseen(connection: Connection, provider: str, days: int) -> None:
     """Suspend the accounts that only this provider signs in and that it hasn't seen for `days`."""
     for account in _list_unseen(connection, provider, days):
-        let_rest(connection, provider, account, f"no sign-in for {days} days")
+        suspend_until_seen(connection, provider, account, f"no sign-in for {days} days")
 
 
-def warn_the_unseen(connection: Connection, provider: str, days: int) -> list[Account]:
+def warn_unseen(connection: Connection, provider: str, days: int) -> list[Account]:
     """Return the accounts with access tokens that are suspended in `WARNED_DAYS`, and mark them so
     that each is returned once.
     """
@@ -134,7 +136,7 @@ def _list_unseen(
 ) -> list[Account]:
     """Return the active accounts that weren't seen for `days` and have no refresh token."""
     link = outside_logins.c
-    late = (link.seen_ns < now_ns() - days * DAY_NS) & link.refresh_token.is_(None)
+    late = (link.seen_ns < get_now_ns() - days * DAY_NS) & link.refresh_token.is_(None)
     unseen = select(link.account_id).where(link.provider == provider, late, *more)
     return [
         account
@@ -145,7 +147,7 @@ def _list_unseen(
     ]
 
 
-def let_rest(connection: Connection, provider: str, account: Account, why: str) -> None:
+def suspend_until_seen(connection: Connection, provider: str, account: Account, why: str) -> None:
     """Suspend an active account until `note_seen` is called for it."""
     if not account.is_active:
         return

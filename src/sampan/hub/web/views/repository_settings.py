@@ -9,11 +9,11 @@ from sampan.errors import AlreadyExists, Denied, InvalidArgument, NotFound
 from sampan.hub.accounts import organisations
 from sampan.hub.accounts.names import BadName
 from sampan.hub.accounts.permissions import OrgRole, Right
-from sampan.hub.accounts.plans import PrivateFull
-from sampan.hub.accounts.standing import Repository, Seen
-from sampan.hub.repositories import edits, moving
-from sampan.hub.web.pages import query_with, repository_path
-from sampan.hub.web.views.repository import frame
+from sampan.hub.accounts.quota_settings import PrivateFull
+from sampan.hub.accounts.repository_access import HubRepository, Seen
+from sampan.hub.repositories import edits, moves
+from sampan.hub.web.pages import change_query, make_repository_path
+from sampan.hub.web.views.repository import make_frame
 from sampan.hub.web.visit import Visit
 
 
@@ -27,7 +27,9 @@ async def _render_new(
     visit: Visit, values: dict[str, Any], *, status: int = 200, wrong: str = "", field: str = ""
 ) -> web.Response:
     account = visit.account()
-    mine = await visit.read(lambda connection: organisations.of_account(connection, account.id))
+    mine = await visit.read(
+        lambda connection: organisations.list_for_account(connection, account.id)
+    )
     owners = [account.name] + [
         each.name for each, role in mine if role in (OrgRole.OWNER, OrgRole.EDITOR)
     ]
@@ -59,7 +61,7 @@ async def create(visit: Visit) -> web.StreamResponse:
         shown = {**values, "private": private}
         field = getattr(error, "field", "name")
         return await _render_new(visit, shown, status=400, wrong=error.message, field=field)
-    return visit.redirect(repository_path(made), note="created")
+    return visit.redirect(make_repository_path(made), note="created")
 
 
 async def show_settings(visit: Visit) -> web.StreamResponse:
@@ -73,7 +75,7 @@ async def _render_settings(
         seen = visit.demand(connection)
         found = seen.repository
         return {
-            **frame(connection, visit, seen, "settings"),
+            **make_frame(connection, visit, seen, "settings"),
             "name": given.get("name", found.name),
             "new_owner": given.get("owner", ""),
             "description": given.get("description", found.description),
@@ -106,7 +108,7 @@ async def save(visit: Visit) -> web.StreamResponse:
         return await _render_settings(
             visit, form, status=400, field=error.field, wrong=error.message
         )
-    return visit.redirect(repository_path(seen.repository, "/settings"), note="saved")
+    return visit.redirect(make_repository_path(seen.repository, "/settings"), note="saved")
 
 
 async def set_visibility(visit: Visit) -> web.StreamResponse:
@@ -133,31 +135,31 @@ async def set_visibility(visit: Visit) -> web.StreamResponse:
         return await _render_settings(
             visit, {}, status=409, field="visibility", wrong=error.message
         )
-    return visit.redirect(repository_path(seen.repository, "/settings"), note="saved")
+    return visit.redirect(make_repository_path(seen.repository, "/settings"), note="saved")
 
 
 async def rename(visit: Visit) -> web.StreamResponse:
     form = await visit.form()
 
-    def work(connection: Connection) -> Repository:
+    def work(connection: Connection) -> HubRepository:
         found = visit.demand(connection, Right.DELETE).repository
         path = found.namespace, found.name
-        return moving.rename(connection, visit.caller, *path, to=form.get("name", ""))
+        return moves.rename(connection, visit.caller, *path, to=form.get("name", ""))
 
     try:
         renamed = await visit.write(work)
     except (BadName, AlreadyExists) as error:
         return await _render_settings(visit, form, status=400, field="name", wrong=error.message)
-    return visit.redirect(repository_path(renamed, "/settings"), note="renamed")
+    return visit.redirect(make_repository_path(renamed, "/settings"), note="renamed")
 
 
 async def transfer(visit: Visit) -> web.StreamResponse:
     """Give the repository to another account or organisation."""
     form = await visit.form()
 
-    def work(connection: Connection) -> Repository:
+    def work(connection: Connection) -> HubRepository:
         found = visit.demand(connection, Right.DELETE).repository
-        return moving.transfer(
+        return moves.transfer(
             connection,
             visit.caller,
             found.namespace,
@@ -170,7 +172,7 @@ async def transfer(visit: Visit) -> web.StreamResponse:
         found = await visit.write(work)
     except (NotFound, AlreadyExists, Denied) as error:
         return await _render_settings(visit, form, status=400, field="owner", wrong=error.message)
-    return visit.redirect(repository_path(found, "/settings"), note="transferred")
+    return visit.redirect(make_repository_path(found, "/settings"), note="transferred")
 
 
 async def remove(visit: Visit) -> web.StreamResponse:
@@ -213,7 +215,7 @@ async def remove_tags(visit: Visit) -> web.StreamResponse:
                     plan=visit.services.plan,
                     disk_is_short=short,
                 )
-        return frame(connection, visit, seen, "tags")
+        return make_frame(connection, visit, seen, "tags")
 
     if not names:
         raise InvalidArgument("choose the tags to remove")
@@ -222,19 +224,19 @@ async def remove_tags(visit: Visit) -> web.StreamResponse:
     assert isinstance(seen, Seen)
     if form.get("sure") != "yes":
         return visit.render("remove_tags.html", names=names, **values)
-    shown = query_with(visit.request.query, page="").rstrip("?")  # its page may be gone
-    return visit.redirect(repository_path(seen.repository, f"/tags{shown}"), note="removed")
+    shown = change_query(visit.request.query, page="").rstrip("?")  # its page may be gone
+    return visit.redirect(make_repository_path(seen.repository, f"/tags{shown}"), note="removed")
 
 
 async def remove_untagged(visit: Visit) -> web.StreamResponse:
     await visit.form()
 
-    def work(connection: Connection) -> Repository:
+    def work(connection: Connection) -> HubRepository:
         found = visit.demand(connection, Right.DELETE_TAGS).repository
         edits.remove_untagged(connection, visit.caller, found.namespace, found.name)
         return found
 
-    return visit.redirect(repository_path(await visit.write(work), "/tags"), note="removed")
+    return visit.redirect(make_repository_path(await visit.write(work), "/tags"), note="removed")
 
 
 _BASE = "/r/{namespace}/{repository}"

@@ -2,13 +2,13 @@
 
 import os
 
-from sampan.hub.mirror.shelf import Named, Shelf
+from sampan.hub.mirror.cache import CachedReference, Shelf
 from unit.hub.running import digest_of
 
 
 def keep(shelf, name: str, payload: bytes, used_s: int) -> str:
     digest = digest_of(payload)
-    shelf.keep(name, Named(digest, "text/plain", 0.0), payload)
+    shelf.keep(name, CachedReference(digest, "text/plain", 0.0), payload)
     os.utime(shelf.blobs.local_path(digest), (used_s, used_s))
     return digest
 
@@ -29,7 +29,7 @@ def test_copies_make_room_for_pushes(tmp_path, monkeypatch):
     keep(shelf, "a", b"a", 1)
     shelf.tidy()
     assert shelf.find("a") is not None
-    monkeypatch.setattr("sampan.hub.mirror.shelf.has_room", lambda _folder, more: not more)
+    monkeypatch.setattr("sampan.hub.mirror.cache.has_room", lambda _folder, more: not more)
     shelf.tidy()
     assert shelf.find("a") is None
 

@@ -20,12 +20,12 @@ from sqlalchemy import Connection, Row, select, update
 from sampan.errors import DataLoss, Unavailable
 from sampan.hub.accounts import users
 from sampan.hub.accounts.login_tables import outside_logins
-from sampan.hub.accounts.users import Account, now_ns
-from sampan.hub.automation.sealing import Sealer
+from sampan.hub.accounts.users import Account, get_now_ns
+from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.company import people
-from sampan.hub.company.oidc import NotSignedIn, Provider
-from sampan.hub.company.people import Person, Rules
-from sampan.hub.db.engine import Database
+from sampan.hub.company.oidc import NotSignedIn, OidcProvider
+from sampan.hub.company.people import AdmissionRules, Person
+from sampan.hub.db.engine import HubDatabase
 from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 
@@ -35,7 +35,12 @@ FRESH_NS = 12 * 3600 * 10**9
 
 
 def keep_refresh_token(
-    connection: Connection, rules: Rules, account: Account, sealed: str | None, *, old: str = ""
+    connection: Connection,
+    rules: AdmissionRules,
+    account: Account,
+    sealed: str | None,
+    *,
+    old: str = "",
 ) -> None:
     """Store the token with the account's link; if `old` is given, only in its place."""
     link = outside_logins.c
@@ -49,10 +54,10 @@ def keep_refresh_token(
 class Renewer:
     """Uses refresh tokens to learn who is still with the company. Belongs to the event loop."""
 
-    provider: Provider
-    rules: Rules
-    sealer: Sealer
-    database: Database
+    provider: OidcProvider
+    rules: AdmissionRules
+    sealer: SecretSealer
+    database: HubDatabase
 
     async def ask_again(self) -> None:
         """Ask about everybody who wasn't seen for 12 hours and left a refresh token."""
@@ -72,7 +77,7 @@ class Renewer:
     def _list_due(self, connection: Connection) -> list[Row[Any]]:
         link = outside_logins.c
         mine = (link.provider == self.rules.provider) & (link.issuer == self.rules.issuer)
-        late = link.refresh_token.is_not(None) & (link.seen_ns < now_ns() - FRESH_NS)
+        late = link.refresh_token.is_not(None) & (link.seen_ns < get_now_ns() - FRESH_NS)
         return list(connection.execute(select(outside_logins).where(mine, late)))
 
     async def _note(self, link: Row[Any], token: str | None, person: Person | None) -> None:

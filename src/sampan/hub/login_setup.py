@@ -8,22 +8,22 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts.login_tables import LDAP, OIDC
-from sampan.hub.accounts.logins import Directory
+from sampan.hub.accounts.logins import PasswordDirectory
 from sampan.hub.accounts.users import Account
 from sampan.hub.automation.sealing import load_sealer
 from sampan.hub.company import people
-from sampan.hub.company.doors import DirectoryDoor
-from sampan.hub.company.leaving import WARNED_DAYS, rest_the_unseen, warn_the_unseen
-from sampan.hub.company.people import Rules
+from sampan.hub.company.ldap_login import DirectoryDoor
+from sampan.hub.company.people import AdmissionRules
 from sampan.hub.company.settings import Ldap, Oidc, TeamRule
+from sampan.hub.company.suspension import WARNED_DAYS, suspend_unseen, warn_unseen
 from sampan.hub.config import Config
-from sampan.hub.db.engine import Database
-from sampan.hub.mail.letters import Post, Writer
+from sampan.hub.db.engine import HubDatabase
+from sampan.hub.mail.letters import LetterWriter, Post
 from sampan.lib.tasks import TaskGroup, repeat
 from sampan.lib.workers import Workers
 
 if TYPE_CHECKING:
-    from sampan.hub.company.renewing import Renewer  # it loads aiohttp's client
+    from sampan.hub.company.oidc_refresh import Renewer  # it loads aiohttp's client
     from sampan.hub.web.routes import SiteRoute  # it loads all pages
 
 HOUR_S = 3600.0
@@ -33,7 +33,7 @@ ISSUER_MOST = 255
 class LogIns:
     """Mail and single sign-on. Blocks while it is made; raises InvalidArgument for bad settings."""
 
-    def __init__(self, config: Config, database: Database) -> None:
+    def __init__(self, config: Config, database: HubDatabase) -> None:
         settings = config.login_settings
         self._database = database
         self._settings = settings
@@ -44,12 +44,12 @@ class LogIns:
 
             _check_address(config)
             self._outbox = Outbox(settings.mail)
-        self.post = Post(Writer(config.url), self._outbox)
+        self.post = Post(LetterWriter(config.url), self._outbox)
         self.company = settings.oidc.title if settings.oidc else ""
         self._door = make_door(settings.ldap, settings.teams, database) if settings.ldap else None
 
     @property
-    def directory(self) -> Directory | None:
+    def directory(self) -> PasswordDirectory | None:
         return self._door
 
     def make_views(self) -> "tuple[SiteRoute, ...]":
@@ -66,12 +66,12 @@ class LogIns:
         return CompanyPages(renewer.provider, renewer.rules, self.sealer).routes()
 
     def _make_renewer(self, oidc: Oidc) -> "Renewer":
-        from sampan.hub.company.oidc import Provider
-        from sampan.hub.company.renewing import Renewer
+        from sampan.hub.company.oidc import OidcProvider
+        from sampan.hub.company.oidc_refresh import Renewer
 
         issuer = _spell(oidc.issuer)
-        rules = Rules(OIDC, oidc.link, oidc.make_accounts, self._settings.teams, issuer)
-        return Renewer(Provider(oidc), rules, self.sealer, self._database)
+        rules = AdmissionRules(OIDC, oidc.link, oidc.make_accounts, self._settings.teams, issuer)
+        return Renewer(OidcProvider(oidc), rules, self.sealer, self._database)
 
     def start(self, tasks: TaskGroup) -> None:
         """Start sending e-mail."""
@@ -104,8 +104,8 @@ class LogIns:
             return
 
         def work(connection: Connection) -> list[Account]:
-            rest_the_unseen(connection, provider, days)
-            return warn_the_unseen(connection, provider, days) if self.post.is_on else []
+            suspend_unseen(connection, provider, days)
+            return warn_unseen(connection, provider, days) if self.post.is_on else []
 
         for account in await workers.run(self._database.write_now, work):
             if account.email:
@@ -117,10 +117,10 @@ def _spell(issuer: str) -> str:
     return issuer.rstrip("/")[:ISSUER_MOST]
 
 
-def make_door(ldap: Ldap, teams: tuple[TeamRule, ...], database: Database) -> DirectoryDoor:
+def make_door(ldap: Ldap, teams: tuple[TeamRule, ...], database: HubDatabase) -> DirectoryDoor:
     from sampan.hub.company.directory import LdapDirectory
 
-    rules = Rules(LDAP, ldap.link, ldap.make_accounts, teams)
+    rules = AdmissionRules(LDAP, ldap.link, ldap.make_accounts, teams)
     return DirectoryDoor(LdapDirectory(ldap), rules, database)
 
 

@@ -20,8 +20,8 @@ from pathlib import Path
 import msgspec
 
 from sampan.hub.storage.filesystem import FilesystemDriver
-from sampan.hub.v2.names import algorithm_of, digest_of
-from sampan.hub.v2.room import DiskFull, has_room
+from sampan.hub.v2.disk_reserve import DiskFull, has_room
+from sampan.hub.v2.names import compute_digest, get_algorithm
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.log import fields
 
@@ -31,7 +31,7 @@ SPARE_BYTES = 256 << 20  # of the disk: pushes come before copies
 LEFT_SHARE = 0.9  # of the quota after tidying, so that not every download has to
 
 
-class Named(msgspec.Struct, frozen=True):
+class CachedReference(msgspec.Struct, frozen=True):
     """The manifest that a tag or digest led to, and when upstream was asked."""
 
     digest: str
@@ -54,19 +54,19 @@ class Shelf:
         self._changing = threading.Lock()
         self._size = sum(blob.size for blob in self.blobs.list())
 
-    def find(self, name: str) -> tuple[Named, bytes] | None:
+    def find(self, name: str) -> tuple[CachedReference, bytes] | None:
         """Return a cached manifest and mark it as used; None if it is missing or damaged."""
         try:
-            named = msgspec.json.decode(self._locate_name(name).read_bytes(), type=Named)
+            named = msgspec.json.decode(self._locate_name(name).read_bytes(), type=CachedReference)
             payload = self._locate_blob(named.digest).read_bytes()
         except (OSError, msgspec.MsgspecError):
             return None
-        if digest_of(payload, algorithm_of(named.digest)) != named.digest:
+        if compute_digest(payload, get_algorithm(named.digest)) != named.digest:
             return None
         self.touch(named.digest)
         return named, payload
 
-    def keep(self, name: str, named: Named, payload: bytes | None = None) -> None:
+    def keep(self, name: str, named: CachedReference, payload: bytes | None = None) -> None:
         """Record what a name leads to, and store the manifest if `payload` is given."""
         if payload is not None:
             self.make_room(len(payload))
@@ -121,7 +121,7 @@ class Shelf:
             self._size -= blob.size
         for place in self._names.glob("*/*"):
             try:
-                named = msgspec.json.decode(place.read_bytes(), type=Named)
+                named = msgspec.json.decode(place.read_bytes(), type=CachedReference)
                 is_kept = self.blobs.find_size(named.digest) is not None
             except (OSError, msgspec.MsgspecError):
                 is_kept = False

@@ -10,7 +10,7 @@ from sqlalchemy import insert, select
 from sampan.hub.copying.schema import PART as COPIES
 from sampan.hub.copying.schema import copies
 from sampan.hub.db import migrations, schema
-from sampan.hub.db.engine import Database, default_url
+from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.migrations import migrate
 from sampan.hub.tidying.patterns import matches_any
 from sampan.lib.workers import Workers
@@ -23,7 +23,7 @@ SHELL = ["v*", "3.*", "release.*", "v[0-9].*", "[0-9]*", "dev", "?"]
 @pytest.fixture
 def renewed(tmp_path):
     """A database that a hub before these steps wrote, opened by this one."""
-    database = Database(default_url(tmp_path), Workers(1))
+    database = HubDatabase(make_default_url(tmp_path), Workers(1))
     migrate(database, [schema.PART, COPIES])
     rule = {"newest": 1, "keep": ["v*", *EXPRESSIONS], "only": ["v*", *EXPRESSIONS]}
     stored = msgspec.json.encode(rule).decode()

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.hub.v2 import room
+from sampan.hub.v2 import disk_reserve
+from sampan.hub.v2.disk_reserve import RESERVE_BYTES
 from sampan.hub.v2.gc import HURRIED_S
-from sampan.hub.v2.room import RESERVE_BYTES
 from sampan.lib.sqlitespare import RESERVED_BYTES, SPARE_PAGES
 from unit.hub.running import LEASE_S, RunningRegistry
 from unit.hub.v2.test_gc import Later, blob_files
@@ -23,12 +23,12 @@ def hub(tmp_path):
 @pytest.fixture
 def nearly_full(monkeypatch):
     left = SimpleNamespace(f_frsize=1, f_bavail=RESERVE_BYTES)
-    monkeypatch.setattr(room.os, "statvfs", lambda _path: left)
+    monkeypatch.setattr(disk_reserve.os, "statvfs", lambda _path: left)
 
 
 def test_pushes_are_refused_and_removals_are_not(hub, nearly_full, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(room, "has_room", lambda _folder, _more: True)
+        patch.setattr(disk_reserve, "has_room", lambda _folder, _more: True)
         patch.setattr("sampan.hub.v2.session.has_room", lambda _folder, _more: True)
         hub.push_image("1", b"old")
         document = hub.image(b"new")
@@ -44,7 +44,7 @@ def test_pushes_are_refused_and_removals_are_not(hub, nearly_full, monkeypatch):
 
 def test_what_is_removed_on_a_short_disk_goes_soon(hub, nearly_full, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(room, "has_room", lambda _folder, _more: True)
+        patch.setattr(disk_reserve, "has_room", lambda _folder, _more: True)
         patch.setattr("sampan.hub.v2.session.has_room", lambda _folder, _more: True)
         hub.push_image("1", b"old")
         under_way = hub.push_blob(b"of a push that goes on")
@@ -72,6 +72,6 @@ def test_the_database_has_room_of_its_own(hub):
 
 
 def test_only_a_lack_of_room_counts_as_such():
-    assert room.is_full(OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
-    assert not room.is_full(OSError(errno.EIO, os.strerror(errno.EIO)))
-    assert not room.is_full(ValueError())
+    assert disk_reserve.is_full(OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
+    assert not disk_reserve.is_full(OSError(errno.EIO, os.strerror(errno.EIO)))
+    assert not disk_reserve.is_full(ValueError())

@@ -1,26 +1,26 @@
 """Join the HTTP API and the web pages with the services that they use.
 
-completing.py makes them while the registry already answers.
+extras.py makes them while the registry already answers.
 """
 
 from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
-from sampan.hub.accounts.codes import Codes
+from sampan.hub.access_setup import Guard
 from sampan.hub.accounts.second_step import SecondStep
 from sampan.hub.accounts.signup import SignUps
+from sampan.hub.accounts.two_factor import Codes
 from sampan.hub.api.build_endpoints import BuildEndpoints
-from sampan.hub.api.calls import answer, caller_of
+from sampan.hub.api.calls import answer, authenticate
 from sampan.hub.api.openapi import describe
 from sampan.hub.api.routes import HubApi
 from sampan.hub.api.webhook_endpoints import WebhookEndpoints
 from sampan.hub.automation.service import Automation
 from sampan.hub.config import Config
-from sampan.hub.contents.searching import FaultFinder
-from sampan.hub.ground import Ground
-from sampan.hub.guarding import Guard
-from sampan.hub.services import Services
+from sampan.hub.contents.search import FaultFinder
+from sampan.hub.resources import Ground
+from sampan.hub.services import HubServices
 from sampan.hub.web.routes import Site
 from sampan.hub.web.views.build_settings import BuildSettingsPages
 from sampan.hub.web.views.builds import BuildPages
@@ -43,7 +43,7 @@ class Faces:
         faults: FaultFinder | None,
     ) -> None:
         log_ins, database = guard.log_ins, ground.database
-        self.services = Services(
+        self.services = HubServices(
             database=database,
             workers=guard.workers,
             logins=guard.logins,
@@ -78,7 +78,7 @@ class Faces:
 
     async def may_look(self, request: web.Request) -> bool:
         """Return whether the caller may read /metrics: an administrator, with any token."""
-        caller = await caller_of(request, self.services)
+        caller = await authenticate(request, self.services)
         return caller.account is not None and caller.account.is_admin
 
     def add_to(self, router: web.UrlDispatcher) -> None:

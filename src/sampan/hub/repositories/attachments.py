@@ -15,7 +15,7 @@ from sqlalchemy import ColumnElement, Connection, Row, case, null, select
 from sampan.hub.db.schema import manifests, tags
 from sampan.hub.repositories import kinds
 from sampan.hub.repositories.tags import Tag
-from sampan.hub.tidying.retention import belongs_to
+from sampan.hub.tidying.retention import find_subject_digest
 from sampan.lib.dataclass import dataclass
 
 MOST = 200
@@ -31,7 +31,7 @@ _PREDICATE_KEYS = (
 class Attached:
     """One attached statement; a manifest may hold several."""
 
-    kind: kinds.Kind
+    kind: kinds.ArtifactKind
     artifact_type: str
     digest: str
     subject: str
@@ -45,7 +45,7 @@ class Attached:
         """Return the command that fetches or verifies this statement from the repository
         `where`.
         """
-        return kinds.command(
+        return kinds.format_pull_command(
             self.kind,
             where,
             tag=self.image_tag if self.in_index else self.tag,
@@ -65,14 +65,14 @@ class _Document(msgspec.Struct, frozen=True):
     annotations: dict[str, str] | None = None
 
 
-def of_tags(
+def list_for_tags(
     connection: Connection, repository_id: int, found: Sequence[Tag]
 ) -> dict[str, list[Attached]]:
     """Return the attachments of each tag, by its name, without those of single platforms."""
     return _find(connection, repository_id, found, {each.digest: each.digest for each in found})
 
 
-def of_image(connection: Connection, repository_id: int, tag: Tag) -> list[Attached]:
+def list_for_image(connection: Connection, repository_id: int, tag: Tag) -> list[Attached]:
     """Return the attachments of a tag and of all its platforms."""
     digests = {tag.digest, *(each.digest for each in tag.platforms)}
     return _find(connection, repository_id, [tag], dict.fromkeys(digests, tag.digest))[tag.name]
@@ -89,7 +89,7 @@ def _find(
             entry = (row, row.subject_digest, "")
             by_digest.setdefault(images[row.subject_digest], []).append(entry)
         for row in _list_tagged(connection, repository_id, images):
-            subject = belongs_to(row.tag)
+            subject = find_subject_digest(row.tag)
             by_digest.setdefault(images[subject], []).append((row, subject, row.tag))
     held = list(dict.fromkeys(digest for tag in found for digest in tag.attestations))[:MOST]
     inside = _list_manifests(connection, mine & manifests.c.digest.in_(held)) if held else ()
@@ -157,7 +157,9 @@ def _list_statements(
     ]
 
 
-def read_kinds(artifact_type: str, payload: bytes | None, tag: str = "") -> list[kinds.Kind]:
+def read_kinds(
+    artifact_type: str, payload: bytes | None, tag: str = ""
+) -> list[kinds.ArtifactKind]:
     """Return the kinds of statements in a manifest, each once."""
     try:
         document = msgspec.json.decode(payload or b"{}", type=_Document)

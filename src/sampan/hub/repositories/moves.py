@@ -9,13 +9,18 @@ from sampan.errors import AlreadyExists, NotFound
 from sampan.hub.accounts import users
 from sampan.hub.accounts.names import check_repository
 from sampan.hub.accounts.permissions import Right, decide
-from sampan.hub.accounts.plans import Plan, check_private, check_storage
+from sampan.hub.accounts.quota_settings import DefaultQuotas, check_private, check_storage
+from sampan.hub.accounts.repository_access import (
+    HubRepository,
+    MissingRight,
+    read_standing,
+    require_right,
+)
 from sampan.hub.accounts.schema import collaborators, team_roles
-from sampan.hub.accounts.standing import NotAllowed, Repository, demand, standing
-from sampan.hub.accounts.users import Caller
+from sampan.hub.accounts.users import Principal
 from sampan.hub.audit.entries import note
 from sampan.hub.automation import handover
-from sampan.hub.automation.rights import may_act, name_source_holder
+from sampan.hub.automation.rights import can_act, name_source_holder
 from sampan.hub.db.schema import former_names, namespaces, repositories
 from sampan.hub.v2.repositories import ensure_namespace
 
@@ -31,35 +36,41 @@ class NamespaceNotFound(NotFound):
 
 
 def rename(
-    connection: Connection, caller: Caller, namespace: str, name: str, *, to: str
-) -> Repository:
+    connection: Connection, caller: Principal, namespace: str, name: str, *, to: str
+) -> HubRepository:
     """Rename a repository within its namespace.
 
     Raises RepositoryNotFound, NotAllowed, BadName, RepositoryExists.
     """
-    found = demand(connection, caller, namespace, name, Right.EDIT).repository
+    found = require_right(connection, caller, namespace, name, Right.EDIT).repository
     if to == found.name:
         return found
-    demand(connection, caller, namespace, name, Right.DELETE)
-    free_name(connection, caller, found.namespace, to)
+    require_right(connection, caller, namespace, name, Right.DELETE)
+    check_name_is_free(connection, caller, found.namespace, to)
     note(connection, "repo.rename", found.path, to=to)
     return _move(connection, caller, found, found.namespace, to)
 
 
 def transfer(
-    connection: Connection, caller: Caller, namespace: str, name: str, *, to: str, plan: Plan
-) -> Repository:
+    connection: Connection,
+    caller: Principal,
+    namespace: str,
+    name: str,
+    *,
+    to: str,
+    plan: DefaultQuotas,
+) -> HubRepository:
     """Give a repository to another account or organisation, in which the caller may make one.
 
     Roles of the old owner's teams end. Webhooks and builds go on, in the new owner's name where
     who set them up has lost the right. Raises RepositoryNotFound, NotAllowed, NamespaceNotFound,
     RepositoryExists, PrivateFull, StorageFull.
     """
-    found = demand(connection, caller, namespace, name, Right.EDIT).repository
+    found = require_right(connection, caller, namespace, name, Right.EDIT).repository
     if to == found.namespace:
         return found
-    demand(connection, caller, namespace, name, Right.DELETE)
-    free_name(connection, caller, to, found.name)
+    require_right(connection, caller, namespace, name, Right.DELETE)
+    check_name_is_free(connection, caller, to, found.name)
     ensure_namespace(connection, to)  # `library` is open to administrators before it has a row
     if found.is_private:
         check_private(connection, to, plan)
@@ -72,31 +83,35 @@ def transfer(
     owner = collaborators.c.account_id == moved.namespace_id
     connection.execute(delete(collaborators).where(mine, owner))
     check_storage(connection, to, plan)
-    holder = name_source_holder(demand(connection, caller, to, moved.name, Right.EDIT), caller)
+    holder = name_source_holder(
+        require_right(connection, caller, to, moved.name, Right.EDIT), caller
+    )
     for each in acting:
-        if not may_act(connection, each.holder, found.id):
+        if not can_act(connection, each.holder, found.id):
             handover.hand_over(connection, each, holder)
     return moved
 
 
 def _move(
-    connection: Connection, caller: Caller, found: Repository, namespace: str, name: str
-) -> Repository:
+    connection: Connection, caller: Principal, found: HubRepository, namespace: str, name: str
+) -> HubRepository:
     """Write the new name, which is free, and keep the old one."""
     owner = select(namespaces.c.id).where(namespaces.c.name == namespace).scalar_subquery()
     begun = (repositories.c.namespace_id == owner) & (repositories.c.name == name)
     connection.execute(delete(repositories).where(begun))  # by a push that brought nothing yet
-    values = {"namespace_id": owner, "name": name, "updated_ns": users.now_ns()}
+    values = {"namespace_id": owner, "name": name, "updated_ns": users.get_now_ns()}
     connection.execute(update(repositories).where(repositories.c.id == found.id).values(values))
     connection.execute(
         insert(former_names).values(
             namespace_id=found.namespace_id, name=found.name, repository_id=found.id
         )
     )
-    return demand(connection, caller, namespace, name, Right.PULL).repository
+    return require_right(connection, caller, namespace, name, Right.PULL).repository
 
 
-def free_name(connection: Connection, caller: Caller, namespace: str, name: str) -> None:
+def check_name_is_free(
+    connection: Connection, caller: Principal, namespace: str, name: str
+) -> None:
     """Check that the caller may create a repository of this name, and that none has it.
 
     If it is a repository's former name, it stops leading there. Raises BadName, NotAllowed,
@@ -104,15 +119,15 @@ def free_name(connection: Connection, caller: Caller, namespace: str, name: str)
     """
     check_repository(name)
     path = f"{namespace}/{name}"
-    found, facts = standing(connection, caller, namespace, name)
+    found, facts = read_standing(connection, caller, namespace, name)
     owner = select(namespaces.c.id).where(namespaces.c.name == namespace)
     if found is not None and found.path != path:  # the name is free again, its rights are not
         mine = former_names.c.namespace_id == owner.scalar_subquery()
         connection.execute(delete(former_names).where(mine, former_names.c.name == name))
-        found, facts = standing(connection, caller, namespace, name)
+        found, facts = read_standing(connection, caller, namespace, name)
     if not decide(facts, Right.CREATE).allowed:
         if connection.execute(owner).first() is None:
             raise NamespaceNotFound(namespace)
-        raise NotAllowed(path, Right.CREATE)
+        raise MissingRight(path, Right.CREATE)
     if found is not None:
         raise RepositoryExists(path)

@@ -3,15 +3,15 @@
 from pathlib import Path
 
 from sampan.hub.config import Config
-from sampan.hub.db.engine import Database
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.locks import SweepLock
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.storage.filesystem import FilesystemDriver
 from sampan.hub.storage.s3 import S3Driver
-from sampan.hub.v2.gc import Ages, Collector
+from sampan.hub.v2.disk_reserve import DiskRoom
+from sampan.hub.v2.gc import Ages, GarbageCollector
 from sampan.hub.v2.pulls import PullCounts
-from sampan.hub.v2.room import DiskRoom
-from sampan.hub.v2.uploads import Uploads
+from sampan.hub.v2.uploads import BlobUploads
 from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import Workers
 
@@ -19,15 +19,15 @@ from sampan.lib.workers import Workers
 @dataclass(frozen=True, slots=True)
 class Ground:
     workers: Workers
-    database: Database
+    database: HubDatabase
     storage: StorageDriver
-    collector: Collector
+    collector: GarbageCollector
     pulls: PullCounts
-    uploads: Uploads
+    uploads: BlobUploads
     room: DiskRoom
 
 
-def staging(config: Config) -> Path:
+def get_staging_folder(config: Config) -> Path:
     return config.root / "staging"
 
 
@@ -37,12 +37,14 @@ def open_storage(config: Config) -> StorageDriver:
     return FilesystemDriver(config.root)
 
 
-def make_collector(config: Config, database: Database, storage: StorageDriver) -> Collector:
-    staging(config).mkdir(exist_ok=True, mode=0o700)
-    return Collector(
+def make_collector(
+    config: Config, database: HubDatabase, storage: StorageDriver
+) -> GarbageCollector:
+    get_staging_folder(config).mkdir(exist_ok=True, mode=0o700)
+    return GarbageCollector(
         database=database,
         storage=storage,
-        staging=staging(config),
+        staging=get_staging_folder(config),
         sweep=SweepLock(config.root / "sweep.lock", database),
         ages=Ages(config.lease_s, config.untagged_age_s, config.upload_age_s),
     )

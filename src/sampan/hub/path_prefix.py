@@ -123,7 +123,7 @@ def serve_below(
     application.router.register_resource(_Below(path, application.router))
 
 
-def middleware(path: str) -> "Callable[..., Awaitable[web.StreamResponse]]":
+def make_middleware(path: str) -> "Callable[..., Awaitable[web.StreamResponse]]":
     """Make a middleware that shows handlers each path as if the hub were at the host's root."""
 
     @web.middleware

@@ -4,13 +4,13 @@ from collections.abc import Iterable
 
 from sqlalchemy import Connection, or_, select, update
 
-from sampan.hub.accounts.permissions import NEEDS, Right, Standing, decide, level_of
-from sampan.hub.accounts.plans import Plan, check_private, check_storage
+from sampan.hub.accounts.permissions import NEEDS, Right, Standing, decide, find_level
+from sampan.hub.accounts.quota_settings import DefaultQuotas, check_private, check_storage
+from sampan.hub.accounts.repository_access import read_standing
 from sampan.hub.accounts.schema import accounts, organisations
 from sampan.hub.accounts.scopes import CATALOG, DELETE, PULL, PUSH, REGISTRY, Grant
-from sampan.hub.accounts.standing import standing
-from sampan.hub.accounts.users import Caller
-from sampan.hub.db.engine import Database
+from sampan.hub.accounts.users import Principal
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces
 from sampan.hub.db.schema import repositories as rows
 from sampan.hub.v2 import repositories
@@ -29,11 +29,11 @@ class Creation:
     """
 
     private: bool = False
-    plan: Plan = field(default_factory=Plan)
+    plan: DefaultQuotas = field(default_factory=DefaultQuotas)
 
 
-def allowed_grants(
-    connection: Connection, caller: Caller, wanted: Iterable[Grant]
+def limit_grants(
+    connection: Connection, caller: Principal, wanted: Iterable[Grant]
 ) -> tuple[Grant, ...]:
     """Cut the wanted grants down to the caller's rights, dropping those left empty."""
     found = []
@@ -41,26 +41,26 @@ def allowed_grants(
         if grant.type == REGISTRY:
             actions = grant.actions if caller.account and grant.name == CATALOG else ()
         else:
-            _, facts = standing(connection, caller, *split(grant.name))
-            actions = allowed_actions(facts, grant.actions)
+            _, facts = read_standing(connection, caller, *split(grant.name))
+            actions = list_allowed_actions(facts, grant.actions)
         if actions:
             found.append(Grant(grant.type, grant.name, actions))
     return tuple(found)
 
 
-def allowed_actions(facts: Standing, actions: Iterable[str]) -> tuple[str, ...]:
+def list_allowed_actions(facts: Standing, actions: Iterable[str]) -> tuple[str, ...]:
     """Return the actions that the caller may do. Whoever may create a missing repository may also
     pull from it, push to it, and delete what an unfinished push left there.
     """
     if not facts.exists:
         may = {PULL, PUSH} if decide(facts, Right.CREATE).allowed else set()
-        if level_of(facts)[0] >= NEEDS[Right.DELETE_TAGS]:
+        if find_level(facts)[0] >= NEEDS[Right.DELETE_TAGS]:
             may.add(DELETE)
         return tuple(action for action in actions if action in may)
     return tuple(action for action in actions if decide(facts, _RIGHTS[action]).allowed)
 
 
-async def ensure_repository(database: Database, repository: str, creation: Creation) -> None:
+async def ensure_repository(database: HubDatabase, repository: str, creation: Creation) -> None:
     """Make a repository at its first push, private where its owner's settings say so.
 
     Until its first manifest is there, each request decides anew. Raises StorageFull, PrivateFull.

@@ -1,20 +1,20 @@
 """Make the parts that check credentials and rights, which the registry's first request needs.
 
-The pages and the HTTP API (faces.py), which are loaded a moment later, use the same parts.
+The pages and the HTTP API (frontends.py), which are loaded a moment later, use the same parts.
 """
 
 from typing import Self
 
-from sampan.hub.accounts.logins import Logins
+from sampan.hub.accounts.logins import Authenticator
 from sampan.hub.accounts.passwords import Passwords
 from sampan.hub.accounts.signing import KEY_FILE, Signer, load_key
 from sampan.hub.accounts.throttle import Throttle
 from sampan.hub.auth.access import RegistryAccess
 from sampan.hub.auth.endpoint import TokenEndpoint
-from sampan.hub.auth.granting import Creation
+from sampan.hub.auth.grants import Creation
 from sampan.hub.config import Config
-from sampan.hub.db.engine import Database
-from sampan.hub.logging_in import LogIns
+from sampan.hub.db.engine import HubDatabase
+from sampan.hub.login_setup import LogIns
 from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import Workers
 
@@ -28,7 +28,7 @@ class Guard:
     """
 
     log_ins: LogIns
-    logins: Logins
+    logins: Authenticator
     passwords: Passwords
     throttle: Throttle
     signer: Signer
@@ -37,12 +37,12 @@ class Guard:
     tokens: TokenEndpoint
 
     @classmethod
-    def make(cls, config: Config, database: Database) -> Self:
+    def make(cls, config: Config, database: HubDatabase) -> Self:
         """Read the keys and settings. Blocks. Raises InvalidArgument for unusable settings."""
         log_ins = LogIns(config, database)
         signer = Signer(load_key(config.root / KEY_FILE))
         workers, passwords, throttle = Workers(DOORS), Passwords(), Throttle()
-        logins = Logins(
+        logins = Authenticator(
             database=database,
             passwords=passwords,
             throttle=throttle,

@@ -8,20 +8,20 @@ from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
+from sampan.hub.access_setup import Guard
 from sampan.hub.automating import make_automation, make_copies
 from sampan.hub.automation.service import Automation
 from sampan.hub.config import Config
-from sampan.hub.contents.scanning import Watch
+from sampan.hub.contents.scanner import Watch
 from sampan.hub.copying.runner import Runner
-from sampan.hub.faces import Faces
-from sampan.hub.ground import Ground
-from sampan.hub.guarding import Guard
+from sampan.hub.frontends import Faces
+from sampan.hub.resources import Ground
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tasks import TaskGroup
 
 
 @dataclass(frozen=True, slots=True)
-class Rest:
+class HubExtras:
     """The parts of a hub besides the registry. Its methods belong to the event loop."""
 
     faces: Faces
@@ -49,10 +49,10 @@ class Rest:
 
 def make_rest(
     config: Config, ground: Ground, guard: Guard, collect: Callable[[], Awaitable[str]]
-) -> Rest:
+) -> HubExtras:
     """Blocks. Raises InvalidArgument for settings that can't be used."""
     database, storage = ground.database, ground.storage
     watch = Watch(database, storage, known_faults=config.known_faults, root=config.root)
     automation = make_automation(config, database, ground.workers, guard.signer)
     faces = Faces(config, ground, guard, automation, collect_garbage=collect, faults=watch.faults)
-    return Rest(faces, automation, watch, make_copies(config, database, guard.signer), guard)
+    return HubExtras(faces, automation, watch, make_copies(config, database, guard.signer), guard)

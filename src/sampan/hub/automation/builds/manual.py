@@ -4,13 +4,13 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.automation.builds import queue, sources
-from sampan.hub.automation.builds.queue import Build, Trigger
-from sampan.hub.automation.builds.rules import BRANCH, TAG, Ref, Rule, matches
+from sampan.hub.automation.builds.queue import AutomatedBuild, Trigger
+from sampan.hub.automation.builds.rules import BRANCH, TAG, BuildRule, SourceRef, list_matches
 from sampan.hub.automation.rights import get_actor
 
 
 class NoRule(InvalidArgument):
-    def __init__(self, ref: Ref) -> None:
+    def __init__(self, ref: SourceRef) -> None:
         super().__init__(f"no rule is about the {ref.kind} {ref.name}")
 
 
@@ -24,8 +24,8 @@ def start_builds(
     _check_source(connection, repository_id)
     if kind not in {BRANCH, TAG} or not name or len(name) > 255 or name.startswith("-"):
         raise InvalidArgument("name a branch or a tag of the source")
-    ref = Ref(kind, name)
-    found = matches(sources.list_rules(connection, repository_id), ref)
+    ref = SourceRef(kind, name)
+    found = list_matches(sources.list_rules(connection, repository_id), ref)
     if not found:
         raise NoRule(ref)
     return [
@@ -39,10 +39,10 @@ def _check_source(connection: Connection, repository_id: int) -> None:
     get_actor(connection, sources.get(connection, repository_id).linked_by, repository_id)
 
 
-def start_again(connection: Connection, build: Build, *, who: str) -> int:
+def start_again(connection: Connection, build: AutomatedBuild, *, who: str) -> int:
     """Queue the same ref and tag again, at the ref's present commit. Raises NoSource, LostRight."""
     _check_source(connection, build.repository_id)
-    rule = Rule(
+    rule = BuildRule(
         build.source_type,
         build.source_ref,
         build.tag,

@@ -1,7 +1,7 @@
 """Read from the database the facts on which permissions.py decides.
 
-`standing` reads them for one caller and one repository; `visible` asks the same as a condition of a
-query, for lists. The two must agree: tests compare them over the whole matrix.
+`read_standing` reads them for one caller and one repository; `match_visible` asks the same as a
+condition of a query, for lists. The two must agree: tests compare them over the whole matrix.
 """
 
 from typing import Any
@@ -18,19 +18,19 @@ from sqlalchemy import (
 )
 
 from sampan.errors import Denied, NotFound
-from sampan.hub.accounts.limits import like
+from sampan.hub.accounts.limits import make_like_pattern
 from sampan.hub.accounts.names import OFFICIAL
-from sampan.hub.accounts.organisations import role_of, shuts_out
+from sampan.hub.accounts.organisations import find_role, is_shut_out
 from sampan.hub.accounts.permissions import (
     ROLE_LEVEL,
     Level,
     OrgRole,
     Right,
     Role,
-    Scope,
     Standing,
+    TokenScope,
     decide,
-    level_of,
+    find_level,
 )
 from sampan.hub.accounts.schema import (
     collaborators,
@@ -39,7 +39,7 @@ from sampan.hub.accounts.schema import (
     team_members,
     team_roles,
 )
-from sampan.hub.accounts.users import Account, Caller
+from sampan.hub.accounts.users import Account, Principal
 from sampan.hub.db.rows import make_record
 from sampan.hub.db.schema import namespaces, repositories
 from sampan.hub.v2.repositories import find_id
@@ -47,7 +47,7 @@ from sampan.lib.dataclass import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Repository:
+class HubRepository:
     id: int
     namespace_id: int
     namespace: str
@@ -70,12 +70,12 @@ class Repository:
 class Seen:
     """A repository together with one caller's rights on it."""
 
-    repository: Repository
+    repository: HubRepository
     standing: Standing
 
     @property
     def level(self) -> Level:
-        return level_of(self.standing)[0]
+        return find_level(self.standing)[0]
 
     def may(self, right: Right) -> bool:
         return decide(self.standing, right).allowed
@@ -88,12 +88,12 @@ class RepositoryNotFound(NotFound):
         super().__init__(f"no such repository: {path}")
 
 
-class NotAllowed(Denied):
+class MissingRight(Denied):
     def __init__(self, path: str, right: Right) -> None:
         super().__init__(f"you are not allowed to {right} {path}")
 
 
-def repository_query() -> Select[Any]:
+def select_repositories() -> Select[Any]:
     """Select all repositories but those whose first push is unfinished."""
     return (
         select(repositories, namespaces.c.name.label("namespace"), namespaces.c.kind.label("kind"))
@@ -102,26 +102,26 @@ def repository_query() -> Select[Any]:
     )
 
 
-def find_repository(connection: Connection, namespace: str, name: str) -> Repository | None:
+def find_repository(connection: Connection, namespace: str, name: str) -> HubRepository | None:
     """Find a repository by its present or a former name."""
     found = find_id(connection, f"{namespace}/{name}")
-    row = connection.execute(repository_query().where(repositories.c.id == found)).first()
-    return make_record(Repository, row) if row else None
+    row = connection.execute(select_repositories().where(repositories.c.id == found)).first()
+    return make_record(HubRepository, row) if row else None
 
 
-def standing(
-    connection: Connection, caller: Caller, namespace: str, name: str
-) -> tuple[Repository | None, Standing]:
+def read_standing(
+    connection: Connection, caller: Principal, namespace: str, name: str
+) -> tuple[HubRepository | None, Standing]:
     """Return the repository, if it exists, and the facts that decide the caller's rights on it."""
     found = find_repository(connection, namespace, name)
     namespace_id = found.namespace_id if found else _find_namespace_id(connection, namespace)
     account = caller.account
     active = account is not None and account.is_active
     role = granted = None
-    shut = account and namespace_id and shuts_out(connection, namespace_id, account)
+    shut = account and namespace_id and is_shut_out(connection, namespace_id, account)
     if account is not None and active and not shut:
         if namespace_id is not None and namespace_id != account.id:
-            role = role_of(connection, namespace_id, account.id)
+            role = find_role(connection, namespace_id, account.id)
         if found is not None:
             granted = _find_granted_role(connection, found.id, account.id)
     return found, Standing(
@@ -136,21 +136,23 @@ def standing(
     )
 
 
-def see(connection: Connection, caller: Caller, namespace: str, name: str) -> Seen:
+def require_readable(connection: Connection, caller: Principal, namespace: str, name: str) -> Seen:
     """Return the repository if the caller may read it. Raises RepositoryNotFound."""
-    return demand(connection, caller, namespace, name, Right.PULL)
+    return require_right(connection, caller, namespace, name, Right.PULL)
 
 
-def demand(connection: Connection, caller: Caller, namespace: str, name: str, right: Right) -> Seen:
+def require_right(
+    connection: Connection, caller: Principal, namespace: str, name: str, right: Right
+) -> Seen:
     """Return the repository if the caller has the right on it. Raises RepositoryNotFound if it is
     hidden from the caller, else NotAllowed.
     """
-    found, facts = standing(connection, caller, namespace, name)
+    found, facts = read_standing(connection, caller, namespace, name)
     decision = decide(facts, right)
     if found is None or decision.hidden:
         raise RepositoryNotFound(f"{namespace}/{name}")
     if not decision.allowed:
-        raise NotAllowed(found.path, right)
+        raise MissingRight(found.path, right)
     return Seen(found, facts)
 
 
@@ -174,30 +176,30 @@ def _find_granted_role(connection: Connection, repository_id: int, account_id: i
     return max(roles, key=lambda role: ROLE_LEVEL[role], default=None)
 
 
-def visible(caller: Caller) -> ColumnElement[bool]:
+def match_visible(caller: Principal) -> ColumnElement[bool]:
     """Return a condition on `repositories`: the caller may read the repository."""
     if not caller.limits:
         return _is_visible_unlimited(caller)
     owner = namespaces.alias()
     name = select(owner.c.name).where(owner.c.id == repositories.c.namespace_id)
     path = name.correlate(repositories).scalar_subquery() + "/" + repositories.c.name
-    meant = [path.like(like(each.path), escape="\\") for each in caller.limits]
+    meant = [path.like(make_like_pattern(each.path), escape="\\") for each in caller.limits]
     return (repositories.c.is_private == false()) | (
         _is_visible_unlimited(caller) & or_(false(), *meant)
     )
 
 
-def _is_visible_unlimited(caller: Caller) -> ColumnElement[bool]:
+def _is_visible_unlimited(caller: Principal) -> ColumnElement[bool]:
     public = repositories.c.is_private == false()
     account = caller.account
-    if account is None or not account.is_active or caller.scope is Scope.PUBLIC_READ:
+    if account is None or not account.is_active or caller.scope is TokenScope.PUBLIC_READ:
         return public
     if account.is_admin and caller.is_admin:
         return true()
-    return or_(public, repositories.c.namespace_id == account.id, involved(account))
+    return or_(public, repositories.c.namespace_id == account.id, match_involved(account))
 
 
-def involved(account: Account) -> ColumnElement[bool]:
+def match_involved(account: Account) -> ColumnElement[bool]:
     """Return a condition on `repositories`: the account has a role in somebody else's."""
     if account.is_guarded:
         return _has_any_role(account.id)
@@ -225,7 +227,9 @@ def _has_any_role(account_id: int) -> ColumnElement[bool]:
     )
 
 
-def visible_paths(connection: Connection, caller: Caller, paths: list[str]) -> frozenset[str]:
+def filter_visible_paths(
+    connection: Connection, caller: Principal, paths: list[str]
+) -> frozenset[str]:
     """Return those of the canonical names that the caller may read."""
     found = set()
     for start in range(0, len(paths), 500):  # SQLite's limit of parameters is far above
@@ -233,7 +237,7 @@ def visible_paths(connection: Connection, caller: Caller, paths: list[str]) -> f
         rows = connection.execute(
             select(full.label("path"))
             .join(repositories, repositories.c.namespace_id == namespaces.c.id)
-            .where(full.in_(paths[start : start + 500]), visible(caller))
+            .where(full.in_(paths[start : start + 500]), match_visible(caller))
         )
         found |= {row.path for row in rows}
     return frozenset(found)

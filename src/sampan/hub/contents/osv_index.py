@@ -18,8 +18,20 @@ from typing import Any
 
 import msgspec
 
-from sampan.hub.contents.searching import Fault, Findings, Inventory, Package, check_nothing
-from sampan.hub.contents.versions import Affected, affects, find_fix, name_ecosystem, simplify
+from sampan.hub.contents.search import (
+    Findings,
+    InstalledPackage,
+    ScanResult,
+    Vulnerability,
+    check_nothing,
+)
+from sampan.hub.contents.versions import (
+    Affected,
+    find_fix,
+    is_version_affected,
+    name_ecosystem,
+    simplify,
+)
 from sampan.lib.log import fields
 from sampan.oci.packages.databases import normalise_python
 
@@ -81,7 +93,7 @@ class KnownFaults:
         new.replace(self._index)
         log.info(fields("known faults read", source=self._source, reports=count))
 
-    def find(self, inventory: Inventory) -> Findings:
+    def find(self, inventory: ScanResult) -> Findings:
         """Return the vulnerabilities of an image's packages, and the kinds that no report
         covers.
         """
@@ -178,7 +190,9 @@ def _make_rows(report: _Report) -> Iterator[_Row]:
         yield ecosystem, name, report.id, aliases, summary, severity, rest
 
 
-def _find(connection: sqlite3.Connection, inventory: Inventory, package: Package) -> list[Fault]:
+def _find(
+    connection: sqlite3.Connection, inventory: ScanResult, package: InstalledPackage
+) -> list[Vulnerability]:
     ecosystem = name_ecosystem(package.kind, inventory.distribution, inventory.release)
     if not ecosystem:
         return []
@@ -192,7 +206,7 @@ def _find(connection: sqlite3.Connection, inventory: Inventory, package: Package
         (ecosystem, *names),
     )
     found = {
-        identifier: Fault(
+        identifier: Vulnerability(
             identifier,
             tuple(aliases.split()),
             summary,
@@ -200,7 +214,7 @@ def _find(connection: sqlite3.Connection, inventory: Inventory, package: Package
             _find_fix(rest, ecosystem, version),
         )
         for identifier, aliases, summary, severity, rest in rows
-        if affects(_decode(rest), ecosystem, version)
+        if is_version_affected(_decode(rest), ecosystem, version)
     }
     return list(found.values())
 

@@ -17,10 +17,10 @@ import msgspec
 from sqlalchemy import Connection, delete, insert, select
 
 from sampan.errors import InvalidArgument, SampanError, Unavailable
-from sampan.hub.contents.layers import SIZE_BYTES, Contents, TooMuch
+from sampan.hub.contents.layers import SIZE_BYTES, Contents, ScanLimitExceeded
 from sampan.hub.contents.schema import NAME_MOST, packages, scans
-from sampan.hub.contents.searching import FaultFinder
-from sampan.hub.db.engine import Database
+from sampan.hub.contents.search import FaultFinder
+from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import manifests
 from sampan.hub.storage.driver import StorageDriver
 from sampan.lib.log import fields
@@ -53,7 +53,7 @@ class _Manifest(msgspec.Struct, frozen=True):
 
 
 class Scanner:
-    def __init__(self, database: Database, storage: StorageDriver, workers: Workers) -> None:
+    def __init__(self, database: HubDatabase, storage: StorageDriver, workers: Workers) -> None:
         self._database = database
         self._storage = storage
         self._workers = workers
@@ -74,7 +74,7 @@ class Scanner:
         try:
             layers = msgspec.json.decode(payload, type=_Manifest).layers
             if len(layers) > _MOST_LAYERS:
-                raise TooMuch(f"it has more than {_MOST_LAYERS} layers")
+                raise ScanLimitExceeded(f"it has more than {_MOST_LAYERS} layers")
             feed = partial(self._send, layers[::-1])
             answer = await run_reader(_READER, workers=self._workers, feed=feed)
             return msgspec.json.decode(answer, type=Contents), ""
@@ -173,7 +173,7 @@ class Watch:
     """Scans new images and reads changed reports, in threads of its own."""
 
     def __init__(
-        self, database: Database, storage: StorageDriver, *, known_faults: str, root: Path
+        self, database: HubDatabase, storage: StorageDriver, *, known_faults: str, root: Path
     ) -> None:
         self._workers = Workers(2)
         self._scanner = Scanner(database, storage, self._workers)
@@ -182,7 +182,7 @@ class Watch:
         if known_faults:
             if not Path(known_faults).exists():
                 raise InvalidArgument(f"--known-faults: {known_faults} isn't there")
-            from sampan.hub.contents.faults import KnownFaults  # half a second of imports
+            from sampan.hub.contents.osv_index import KnownFaults  # half a second of imports
 
             faults = KnownFaults(Path(known_faults), root)
             self.faults, self._refresh = faults, faults.refresh
