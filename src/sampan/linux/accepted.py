@@ -1,10 +1,12 @@
-"""How many connections the programs of a network namespace have accepted, as its kernel counts."""
+"""Count the connections that the programs of a network namespace have accepted."""
 
 from pathlib import Path
 
 
 def count_accepted(pid: int) -> int:
-    """TCP over IPv4 and IPv6, in the namespace of that process; 0 when it has ended."""
+    """Return how many TCP connections the process's network namespace has accepted; 0 if the
+    process has ended.
+    """
     try:
         text = Path(f"/proc/{pid}/net/snmp").read_text()
     except OSError:

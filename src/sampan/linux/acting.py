@@ -13,14 +13,15 @@ _NOBODY_NEW = 2**32 - 1  # no user: the call changes nothing, and says who it is
 
 
 def current_owner() -> tuple[int, int]:
-    """To whom new files of the calling thread belong."""
+    """Return the uid and gid that the calling thread's new files get."""
     return libc.setfsuid(_NOBODY_NEW), libc.setfsgid(_NOBODY_NEW)
 
 
 @contextmanager
 def acting_as(owner: tuple[int, int] | None) -> Iterator[None]:
-    """New files belong to `owner`, (uid, gid); None: to whom they always do. The calling thread's
-    alone, so nothing may be awaited in it."""
+    """Give the calling thread's new files to `owner` (uid, gid), keeping its capabilities; None
+    changes nothing. Don't await inside.
+    """
     if owner is None:
         yield
         return

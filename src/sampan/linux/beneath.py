@@ -45,13 +45,13 @@ def open_beneath(
 
 
 def _check_no_nul(path: str) -> None:
-    """The kernel would see the part before it: another path than the one that was checked."""
+    """Refuse a path with a NUL: the kernel would see only the part before it."""
     if "\0" in path:
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
 
 
 def resolve_beneath(root: Path, path: str) -> Path:
-    """Where `path` ends inside `root`, following links as if chrooted; the end may be missing.
+    """Resolve `path` inside `root`, following links as if chrooted; the end may be missing.
 
     A name, not a hold on the file: whoever can write below `root` can change it afterwards. Open
     by `open_beneath` where that matters.
@@ -68,7 +68,7 @@ def resolve_beneath(root: Path, path: str) -> Path:
 
 
 def follow_links(path: str, read_link: Callable[[list[str]], str | None]) -> list[str]:
-    """The parts of where `path` ends below a root of which `read_link` knows the links."""
+    """Resolve `path` below a root whose links `read_link` knows, and return its components."""
     _check_no_nul(path)
     done: list[str] = []
     rest = path.split("/")[::-1]
@@ -122,7 +122,7 @@ def make_dirs_beneath(
 def make_parents_beneath(
     root: Path, path: str, *, mode: int = 0o755, owner: tuple[int, int] | None = None
 ) -> Path:
-    """`make_dirs_beneath` for the folder that holds `path`; returns that folder."""
+    """Create the folder that holds `path` inside `root`, with its parents, and return it."""
     return make_dirs_beneath(root, str(Path(path).parent), mode=mode, owner=owner)
 
 
@@ -141,7 +141,7 @@ def open_regular_beneath(root: Path | int, path: str) -> int:
 
 
 def open_target_beneath(root: Path, path: str, *, directory: bool) -> int:
-    """A descriptor of the mount point at `path` inside `root`; made if missing.
+    """Open the mount point at `path` inside `root`, creating a folder or an empty file if needed.
 
     An empty file if not a folder. Whoever else writes below `root` can't make it lie outside.
     """

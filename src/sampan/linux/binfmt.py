@@ -20,12 +20,13 @@ _ELF = b"\x7fELF"
 
 
 def is_emulated(architecture: str, handlers: Path = HANDLERS) -> bool:
-    """Whether programs for it run in containers, too: their emulator is opened beforehand (flag F),
-    since a container doesn't see the host's files."""
-    return _MACHINES.get(architecture) in set(_machines(handlers))
+    """Return whether an emulator runs the architecture's programs in containers. That needs the
+    flag F, since containers don't see the host's files.
+    """
+    return _MACHINES.get(architecture) in set(_list_emulated_machines(handlers))
 
 
-def _machines(handlers: Path) -> Iterator[int]:
+def _list_emulated_machines(handlers: Path) -> Iterator[int]:
     try:
         files = list(handlers.iterdir())
     except OSError:  # not mounted

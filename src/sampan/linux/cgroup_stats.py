@@ -1,4 +1,4 @@
-"""What a control group has used, read from either version into one shape.
+"""Read a control group's usage from either version into one shape.
 
 Names and units are those of Docker's stats; a controller that isn't there leaves zeros. Reading a
 group that is just going away raises FileNotFoundError or OSError (ENODEV).
@@ -59,27 +59,27 @@ def read_stats(layout: CgroupLayout, group: str) -> GroupStats:
         folder = layout.folder(group, "")
         assert folder is not None
         return GroupStats(
-            cpu=_cpu_v2(folder),
-            memory=_memory_v2(folder),
-            pids=_number(folder / "pids.current"),
-            pids_limit=_number(folder / "pids.max"),
-            io_bytes=_io_v2(folder, {"rbytes": "read", "wbytes": "write"}),
-            io_operations=_io_v2(folder, {"rios": "read", "wios": "write"}),
+            cpu=_read_cpu_v2(folder),
+            memory=_read_memory_v2(folder),
+            pids=_read_number(folder / "pids.current"),
+            pids_limit=_read_number(folder / "pids.max"),
+            io_bytes=_read_io_v2(folder, {"rbytes": "read", "wbytes": "write"}),
+            io_operations=_read_io_v2(folder, {"rios": "read", "wios": "write"}),
         )
     pids = layout.folder(group, "pids")
     blkio = layout.folder(group, "blkio")
     return GroupStats(
-        cpu=_cpu_v1(layout, group),
-        memory=_memory_v1(layout.folder(group, "memory")),
-        pids=_number(pids / "pids.current") if pids else 0,
-        pids_limit=_number(pids / "pids.max") if pids else 0,
-        io_bytes=_io_v1(blkio, "io_service_bytes"),
-        io_operations=_io_v1(blkio, "io_serviced"),
+        cpu=_read_cpu_v1(layout, group),
+        memory=_read_memory_v1(layout.folder(group, "memory")),
+        pids=_read_number(pids / "pids.current") if pids else 0,
+        pids_limit=_read_number(pids / "pids.max") if pids else 0,
+        io_bytes=_read_io_v1(blkio, "io_service_bytes"),
+        io_operations=_read_io_v1(blkio, "io_serviced"),
     )
 
 
-def _number(path: Path) -> int:
-    """The number in a file; 0 for "max" or no such file."""
+def _read_number(path: Path) -> int:
+    """Return the number in a file; 0 for "max" or no such file."""
     try:
         text = path.read_text().strip()
     except FileNotFoundError:
@@ -87,7 +87,7 @@ def _number(path: Path) -> int:
     return int(text) if text.isdecimal() else 0
 
 
-def _rows(path: Path) -> dict[str, int]:
+def _read_rows(path: Path) -> dict[str, int]:
     try:
         rows = (row.split() for row in path.read_text().splitlines())
         return {row[0]: int(row[1]) for row in rows if len(row) == 2}
@@ -95,15 +95,15 @@ def _rows(path: Path) -> dict[str, int]:
         return {}
 
 
-def _cpu_v1(layout: CgroupLayout, group: str) -> CpuStats:
+def _read_cpu_v1(layout: CgroupLayout, group: str) -> CpuStats:
     account = layout.folder(group, "cpuacct")
     if account is None:
         return CpuStats()
-    ticks = _rows(account / "cpuacct.stat")
+    ticks = _read_rows(account / "cpuacct.stat")
     cpu = layout.folder(group, "cpu")
-    throttling = _rows(cpu / "cpu.stat") if cpu else {}
+    throttling = _read_rows(cpu / "cpu.stat") if cpu else {}
     return CpuStats(
-        total_ns=_number(account / "cpuacct.usage"),
+        total_ns=_read_number(account / "cpuacct.usage"),
         user_ns=ticks.get("user", 0) * _TICK_NS,
         kernel_ns=ticks.get("system", 0) * _TICK_NS,
         per_cpu_ns=tuple(map(int, (account / "cpuacct.usage_percpu").read_text().split())),
@@ -113,8 +113,8 @@ def _cpu_v1(layout: CgroupLayout, group: str) -> CpuStats:
     )
 
 
-def _cpu_v2(folder: Path) -> CpuStats:
-    rows = _rows(folder / "cpu.stat")
+def _read_cpu_v2(folder: Path) -> CpuStats:
+    rows = _read_rows(folder / "cpu.stat")
     return CpuStats(
         total_ns=rows.get("usage_usec", 0) * 1000,
         user_ns=rows.get("user_usec", 0) * 1000,
@@ -125,40 +125,40 @@ def _cpu_v2(folder: Path) -> CpuStats:
     )
 
 
-def _memory_v1(folder: Path | None) -> MemoryStats:
+def _read_memory_v1(folder: Path | None) -> MemoryStats:
     if folder is None:
         return MemoryStats()
-    limit = _number(folder / "memory.limit_in_bytes")
+    limit = _read_number(folder / "memory.limit_in_bytes")
     return MemoryStats(
-        usage_bytes=_number(folder / "memory.usage_in_bytes"),
-        max_usage_bytes=_number(folder / "memory.max_usage_in_bytes"),
+        usage_bytes=_read_number(folder / "memory.usage_in_bytes"),
+        max_usage_bytes=_read_number(folder / "memory.max_usage_in_bytes"),
         limit_bytes=0 if limit >= 1 << 62 else limit,
-        failures=_number(folder / "memory.failcnt"),
-        details=_rows(folder / "memory.stat"),
+        failures=_read_number(folder / "memory.failcnt"),
+        details=_read_rows(folder / "memory.stat"),
     )
 
 
-def _memory_v2(folder: Path) -> MemoryStats:
+def _read_memory_v2(folder: Path) -> MemoryStats:
     return MemoryStats(
-        usage_bytes=_number(folder / "memory.current"),
-        max_usage_bytes=_number(folder / "memory.peak"),
-        limit_bytes=_number(folder / "memory.max"),
-        failures=_rows(folder / "memory.events").get("oom", 0),
-        details=_rows(folder / "memory.stat"),
+        usage_bytes=_read_number(folder / "memory.current"),
+        max_usage_bytes=_read_number(folder / "memory.peak"),
+        limit_bytes=_read_number(folder / "memory.max"),
+        failures=_read_rows(folder / "memory.events").get("oom", 0),
+        details=_read_rows(folder / "memory.stat"),
     )
 
 
-def _io_v1(folder: Path | None, name: str) -> tuple[IoEntry, ...]:
+def _read_io_v1(folder: Path | None, name: str) -> tuple[IoEntry, ...]:
     if folder is None:
         return ()
     for prefix in ("blkio.throttle.", "blkio."):
         path = folder / f"{prefix}{name}_recursive"
         if path.exists():
-            return tuple(_io_rows(path.read_text()))
+            return tuple(_parse_io_rows(path.read_text()))
     return ()
 
 
-def _io_rows(text: str) -> Iterator[IoEntry]:
+def _parse_io_rows(text: str) -> Iterator[IoEntry]:
     for line in text.splitlines():
         row = line.split()
         if len(row) == 3:  # the last one is the total over all devices
@@ -166,7 +166,7 @@ def _io_rows(text: str) -> Iterator[IoEntry]:
             yield IoEntry(int(major), int(minor), row[1], int(row[2]))
 
 
-def _io_v2(folder: Path, wanted: dict[str, str]) -> tuple[IoEntry, ...]:
+def _read_io_v2(folder: Path, wanted: dict[str, str]) -> tuple[IoEntry, ...]:
     try:
         lines = (folder / "io.stat").read_text().splitlines()
     except FileNotFoundError:

@@ -41,7 +41,7 @@ class Version(StrEnum):
 
 
 def join_group(parent: str, name: str) -> str:
-    """The path of the group `name` below `parent`, which is a user's word.
+    """Return the path of the group `name` below `parent`, which comes from a user.
 
     Whatever `..` it has ends at the root of the hierarchy, as with runc: crun puts
     the path behind /sys/fs/cgroup as it is, and would make folders elsewhere on the host.
@@ -51,7 +51,7 @@ def join_group(parent: str, name: str) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """What `update` changes; None leaves a limit as it is, -1 lifts it.
+    """The limits that `update` changes; None leaves a limit as it is, -1 lifts it.
 
     Memory and swap, and quota and period, are pairs: who changes one half gives the other as well,
     since version 2 has one file for both, or counts one from the other.
@@ -74,7 +74,7 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class DeviceLimit:
-    """`kind`: a word of io.max (rbps, wbps, riops, wiops), or "weight"."""
+    """A limit of one block device. `kind` is rbps, wbps, riops, wiops or weight."""
 
     kind: str
     major: int
@@ -84,7 +84,9 @@ class DeviceLimit:
 
 @dataclass(frozen=True, slots=True)
 class CgroupLayout:
-    """`controllers` maps a version 1 controller to its mount; `unified` is version 2's mount."""
+    """The mounted hierarchies: `controllers` has version 1's by controller, `unified` is version
+    2's.
+    """
 
     version: Version
     controllers: dict[str, Path]
@@ -92,7 +94,7 @@ class CgroupLayout:
 
     @classmethod
     def detect(cls, mountinfo: str | None = None) -> Self:
-        """From /proc/self/mountinfo (or the text given)."""
+        """Read the layout from /proc/self/mountinfo, or from the given text."""
         text = Path("/proc/self/mountinfo").read_text() if mountinfo is None else mountinfo
         controllers: dict[str, Path] = {}
         unified: Path | None = None
@@ -112,11 +114,11 @@ class CgroupLayout:
 
     @property
     def docker_version(self) -> str:
-        """CgroupVersion of `info`."""
+        """The value of CgroupVersion in `docker info`."""
         return "2" if self.version is Version.V2 else "1"
 
     def on_unified(self) -> tuple[str, ...]:
-        """Controllers that version 2 has though version 1 is used for the others."""
+        """Return the controllers that hybrid mode leaves to version 2."""
         if self.version is not Version.HYBRID or self.unified is None:
             return ()
         return tuple((self.unified / "cgroup.controllers").read_text().split())
@@ -128,28 +130,30 @@ class CgroupLayout:
         return controller in self.controllers
 
     def folder(self, group: str, controller: str) -> Path | None:
-        """The group's folder in the hierarchy of a (version 1) controller."""
+        """Return the group's folder in the hierarchy of a (version 1) controller."""
         base = self.unified if self.version is Version.V2 else self.controllers.get(controller)
         return None if base is None else base / group.lstrip("/")
 
     def folders(self, group: str) -> list[Path]:
-        """The group's folder in every hierarchy, each once."""
+        """Return the group's folder in every hierarchy, each once."""
         bases = {*self.controllers.values(), *([self.unified] if self.unified else [])}
         return [base / group.lstrip("/") for base in sorted(bases)]
 
     def tracking_folders(self, group: str) -> list[Path]:
-        """The group's folders in the hierarchies by which systemd knows a service's processes."""
+        """Return the group's folders in the hierarchies by which systemd knows a service's
+        processes.
+        """
         bases = (self.controllers.get("systemd"), self.unified)
         return [base / group.lstrip("/") for base in bases if base is not None]
 
     def oom_file(self, group: str) -> Path | None:
-        """A file with an `oom_kill N` row that counts the group's OOM kills."""
+        """Return a file with an `oom_kill N` row that counts the group's OOM kills."""
         folder = self.folder(group, "memory")
         name = "memory.events" if self.version is Version.V2 else "memory.oom_control"
         return None if folder is None else folder / name
 
     def processes(self, group: str) -> list[int]:
-        """Pids in the group and below it."""
+        """Return the pids in the group and below it."""
         found: set[int] = set()
         anchor = "" if self.version is Version.V2 else _V1_DEVICES
         folder = self.folder(group, anchor)
@@ -175,10 +179,10 @@ class CgroupLayout:
         if "io.weight" in settings and self._find_setting(group, "io.bfq.weight"):
             del settings["io.weight"]  # the scheduler that counts, with a range of its own
             settings["io.bfq.weight"] = str(limits.blkio_weight)
-        if "memory.memsw.limit_in_bytes" in settings and self._grows_swap_first(group, limits):
+        if "memory.memsw.limit_in_bytes" in settings and self._is_swap_growing(group, limits):
             order = ["memory.memsw.limit_in_bytes", "memory.limit_in_bytes"]
             settings = {key: settings[key] for key in [*order, *settings] if key in settings}
-        devices = map(self._device_setting, limits.devices)
+        devices = map(self._render_device_limit, limits.devices)
         for name, value in (*settings.items(), *devices):
             if file := self._find_setting(group, name):
                 _write(file, value)
@@ -189,8 +193,8 @@ class CgroupLayout:
         folder = self.folder(group, name.partition(".")[0])
         return folder / name if folder is not None and (folder / name).exists() else None
 
-    def _device_setting(self, limit: DeviceLimit) -> tuple[str, str]:
-        """One a write: these files take a single device at a time."""
+    def _render_device_limit(self, limit: DeviceLimit) -> tuple[str, str]:
+        """Return the file name and the line that set one device's limit."""
         device = f"{limit.major}:{limit.minor}"
         weight = limit.value or "default"
         if self.version is not Version.V2:
@@ -200,8 +204,10 @@ class CgroupLayout:
             return "io.bfq.weight", f"{device} {weight}"
         return "io.max", f"{device} {limit.kind}={limit.value or 'max'}"
 
-    def _grows_swap_first(self, group: str, limits: Limits) -> bool:
-        """memory+swap may never be below memory: grow it first, shrink it last."""
+    def _is_swap_growing(self, group: str, limits: Limits) -> bool:
+        """Return whether the limit of memory plus swap grows; then it must be written before
+        memory's.
+        """
         swap = self._find_setting(group, "memory.memsw.limit_in_bytes")
         if limits.memory_swap_bytes is None or swap is None:
             return False
@@ -218,7 +224,7 @@ def _write(setting: Path, value: str) -> None:
 
 
 def v1_settings(limits: Limits) -> dict[str, str]:
-    """File name -> text, in the order of writing."""
+    """Return the limits as texts by version 1's file names, in the order of writing."""
     pairs = {
         "memory.limit_in_bytes": limits.memory_bytes,
         "memory.memsw.limit_in_bytes": limits.memory_swap_bytes,
@@ -266,7 +272,8 @@ def v2_settings(limits: Limits) -> dict[str, str]:
 
 
 def shares_to_weight(shares: int) -> int:
-    """cpu.shares 2..262144 to cpu.weight 1..10000 so that both defaults, 1024 and 100, meet.
+    """Convert cpu.shares (2..262144) to cpu.weight (1..10000), so that the defaults 1024 and 100
+    meet.
 
     The formula of runc 1.3.2 and crun 1.23; until then both put 1024 at 39.
     """
@@ -279,12 +286,12 @@ def shares_to_weight(shares: int) -> int:
 
 
 def blkio_to_io_weight(weight: int) -> int:
-    """10..1000 to 1..10000, the formula of the OCI runtimes."""
+    """Convert a weight of 10..1000 to 1..10000, as the OCI runtimes do."""
     return 1 + (weight - 10) * 9999 // 990
 
 
 def own_procs_file(layout: CgroupLayout) -> Path | None:
-    """`cgroup.procs` of a group that this process is in; None if it can't be seen from here."""
+    """Return `cgroup.procs` of a group that this process is in; None if none is visible."""
     for row in Path("/proc/self/cgroup").read_text().splitlines():
         _, names, group = row.split(":", 2)
         for controller in names.split(","):

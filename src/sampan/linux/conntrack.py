@@ -39,11 +39,11 @@ def forget_udp_ports(ports: Collection[int], family: socket.AddressFamily = sock
         numbers = {struct.pack(">H", port) for port in ports}
         with Netlink(_NETLINK_NETFILTER) as channel:
             if len(numbers) > _FEW or not all(
-                _delete(channel, family, _to_port(number)) for number in numbers
+                _delete(channel, family, _make_port_filter(number)) for number in numbers
             ):
-                common = _to_port(*numbers) if len(numbers) == 1 else _to_port()
+                common = _make_port_filter(*numbers) if len(numbers) == 1 else _make_port_filter()
                 for flow in _dump(channel, family, common):
-                    if _port_of(flow) in numbers:
+                    if _read_port(flow) in numbers:
                         _delete(channel, family, nest(_TUPLE_ORIG, flow))
 
 
@@ -52,7 +52,7 @@ def forget_udp_address(address: str) -> None:
     packed = ip_address(address).packed
     if len(packed) == 16:  # kernels take the filter the wrong way round: all but that address
         with Netlink(_NETLINK_NETFILTER) as channel:
-            for flow in _dump(channel, socket.AF_INET6, _to_port()):
+            for flow in _dump(channel, socket.AF_INET6, _make_port_filter()):
                 if dict(attributes(dict(attributes(flow))[_TUPLE_IP])).get(_IPV6_DST) == packed:
                     _delete(channel, socket.AF_INET6, nest(_TUPLE_ORIG, flow))
         return
@@ -64,8 +64,8 @@ def forget_udp_address(address: str) -> None:
                 _delete(channel, socket.AF_INET, nest(_TUPLE_ORIG, flow))
 
 
-def _to_port(number: bytes = b"") -> bytes:
-    """All UDP flows, or those to one port."""
+def _make_port_filter(number: bytes = b"") -> bytes:
+    """Return a filter for the UDP flows to one port, or for all UDP flows."""
     proto = attr(_PROTO_NUM, _UDP)
     if number:
         proto += attr(_PROTO_DST_PORT, number)
@@ -77,7 +77,7 @@ def _make_filter(flow: bytes, by: int) -> bytes:
     return nest(_TUPLE_ORIG, flow) + nest(_FILTER, flags)
 
 
-def _port_of(flow: bytes) -> bytes:
+def _read_port(flow: bytes) -> bytes:
     return dict(attributes(dict(attributes(flow)).get(_TUPLE_PROTO, b""))).get(_PROTO_DST_PORT, b"")
 
 

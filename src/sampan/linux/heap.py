@@ -25,14 +25,16 @@ def find_trim() -> Callable[[], object] | None:
 
 
 def share_one_heap() -> None:
-    """To be called before there are threads."""
+    """Make glibc use one heap for all threads. Call it before any thread starts."""
     set_option = getattr(ctypes.CDLL(None), "mallopt", None)
     if set_option is not None:
         set_option(M_ARENA_MAX, 1)
 
 
 class Heap:
-    """`trim`: None where there is none; `spent_s`: the process's own processor time."""
+    """The process's heap. `trim` is malloc_trim, if there is one; `spent_s` gives the processor
+    time used.
+    """
 
     def __init__(
         self,
@@ -46,14 +48,16 @@ class Heap:
         self._last_s = 0.0
 
     async def tidy(self) -> None:
-        """Takes a few milliseconds of a thread, if the process has worked since the last time."""
+        """Return free pages to the kernel in a worker thread, if the process has worked since the
+        last time.
+        """
         if self._trim is not None and self._spent_s() - self._last_s >= WORK_S:
             await self._workers.run(self._trim)
             self._last_s = self._spent_s()
 
 
 async def give_back_memory(workers: Workers) -> None:
-    """Until cancelled."""
+    """Return free heap pages to the kernel every `EVERY_S`, until cancelled."""
     heap = Heap(find_trim(), workers)
     complaint = "memory not given back"
     await repeat(heap.tidy, every_s=EVERY_S, first_after_s=EVERY_S, complaint=complaint)

@@ -1,4 +1,4 @@
-"""Which users and groups of this machine those of a user namespace are. Pure but for `read`.
+"""The mapping of a user namespace's users and groups to the machine's. Pure but for `read`.
 
 A range says `inside` (the namespace's number), `outside` (the machine's) and how many follow, as
 the lines of /proc/<pid>/uid_map do. A namespace may have several.
@@ -26,20 +26,20 @@ class IdMap:
 
     @property
     def root(self) -> tuple[int, int]:
-        """Who the namespace's root is on this machine."""
+        """The machine's uid and gid of the namespace's root."""
         return self.outside(0, 0)
 
     def outside(self, uid: int, gid: int) -> tuple[int, int]:
-        """The machine's numbers of an owner in the namespace."""
-        return _translate(uid, _outward(self.uids)), _translate(gid, _outward(self.gids))
+        """Translate a uid and gid of the namespace to the machine's."""
+        return _translate(uid, _map_outward(self.uids)), _translate(gid, _map_outward(self.gids))
 
     def inside(self, uid: int, gid: int) -> tuple[int, int]:
-        """An owner of this machine as the namespace sees it."""
-        return _translate(uid, _inward(self.uids)), _translate(gid, _inward(self.gids))
+        """Translate a uid and gid of the machine to the namespace's."""
+        return _translate(uid, _map_inward(self.uids)), _translate(gid, _map_inward(self.gids))
 
     @property
     def last_gid(self) -> int:
-        """Up to which all groups from 0 on are there."""
+        """The highest gid up to which all groups from 0 are mapped."""
         following = 0
         for each in sorted(self.gids, key=lambda one: one.inside):
             if each.inside != following:
@@ -49,7 +49,7 @@ class IdMap:
 
 
 def read(pid: int, proc: Path = Path("/proc")) -> IdMap | None:
-    """Of a process's namespace; None if everybody is who he is outside. Raises OSError."""
+    """Read the mapping of a process's user namespace; None if it changes no id. Raises OSError."""
     uids, gids = (_parse((proc / str(pid) / f"{kind}_map").read_text()) for kind in ("uid", "gid"))
     if all(one.inside == one.outside for one in (*uids, *gids)):
         return None
@@ -57,7 +57,7 @@ def read(pid: int, proc: Path = Path("/proc")) -> IdMap | None:
 
 
 def lines(ranges: Iterable[IdRange]) -> str:
-    """In the words of /proc/<pid>/uid_map."""
+    """Format ranges as the lines of /proc/<pid>/uid_map."""
     return "".join(f"{one.inside} {one.outside} {one.count}\n" for one in ranges)
 
 
@@ -65,11 +65,11 @@ def _parse(text: str) -> tuple[IdRange, ...]:
     return tuple(IdRange(*map(int, line.split())) for line in text.splitlines())
 
 
-def _outward(ranges: Sequence[IdRange]) -> Iterable[tuple[int, int, int]]:
+def _map_outward(ranges: Sequence[IdRange]) -> Iterable[tuple[int, int, int]]:
     return ((one.inside, one.outside, one.count) for one in ranges)
 
 
-def _inward(ranges: Sequence[IdRange]) -> Iterable[tuple[int, int, int]]:
+def _map_inward(ranges: Sequence[IdRange]) -> Iterable[tuple[int, int, int]]:
     return ((one.outside, one.inside, one.count) for one in ranges)
 
 

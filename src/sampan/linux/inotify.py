@@ -20,23 +20,22 @@ _READ_BYTES = 1 << 16
 
 
 class FolderWatch:
-    """Wakes when a file in the folder was written, made, renamed or removed.
-
-    What changed isn't told: readers look for themselves. Use as a context manager.
+    """A context manager that wakes when a file in the folder is written, made, renamed or
+    removed.
     """
 
     def __init__(self, folder: Path) -> None:
-        """Raises OSError (EMFILE: the user has too many inotify instances)."""
+        """Start watching. Raises OSError (EMFILE: the user has too many inotify instances)."""
         self._fd = _libc.inotify_init1(_NONBLOCK_CLOEXEC)
         if self._fd < 0:
-            raise _error("inotify_init1")
+            raise _make_error("inotify_init1")
         mask = IN_MODIFY | IN_CLOSE_WRITE | IN_MOVED_FROM | IN_MOVED_TO | IN_CREATE | IN_DELETE
         if _libc.inotify_add_watch(self._fd, os.fsencode(folder), mask) < 0:
-            error = _error("inotify_add_watch")
+            error = _make_error("inotify_add_watch")
             os.close(self._fd)
             raise error
         self._changed = asyncio.Event()
-        asyncio.get_running_loop().add_reader(self._fd, self._ready)
+        asyncio.get_running_loop().add_reader(self._fd, self._on_ready)
 
     def __enter__(self) -> Self:
         return self
@@ -50,7 +49,7 @@ class FolderWatch:
         await self._changed.wait()
         self._changed.clear()
 
-    def _ready(self) -> None:
+    def _on_ready(self) -> None:
         try:
             os.read(self._fd, _READ_BYTES)
         except BlockingIOError:
@@ -58,6 +57,6 @@ class FolderWatch:
         self._changed.set()
 
 
-def _error(call: str) -> OSError:
+def _make_error(call: str) -> OSError:
     number = ctypes.get_errno()
     return OSError(number, f"{call}: {os.strerror(number)}")

@@ -104,7 +104,7 @@ def _syscall(name: str, path: StrPath | None, number: int, *args: int | bytes | 
 
 
 def mount(source: StrPath, target: StrPath, fstype: str, flags: int = 0, data: str = "") -> None:
-    """mount(2). An empty `fstype` or `data` is handed over as NULL."""
+    """Call mount(2). An empty `fstype` or `data` is passed as NULL."""
     result = _libc.mount(
         os.fsencode(source),
         os.fsencode(target),
@@ -122,7 +122,7 @@ def umount2(target: StrPath, flags: int = 0) -> None:
 
 
 def punch_hole(descriptor: int, offset: int, size_bytes: int) -> None:
-    """fallocate(2): give back the room of this part of a file, which reads as zeros then."""
+    """Free the disk space of a part of a file, which then reads as zeros (fallocate(2))."""
     mode = _FALLOC_FL_KEEP_SIZE | _FALLOC_FL_PUNCH_HOLE
     start, length = ctypes.c_int64(offset), ctypes.c_int64(size_bytes)
     if _libc.fallocate64(descriptor, mode, start, length) < 0:
@@ -142,7 +142,9 @@ def setns(descriptor: int, kind: int) -> None:
 
 
 def setfsuid(uid: int) -> int:
-    """Who the calling thread's files belong to; returns who it was. Fails without a word."""
+    """Set the owner of the calling thread's new files, and return the former one. Fails
+    silently.
+    """
     return int(_libc.setfsuid(ctypes.c_uint32(uid)))
 
 
@@ -151,7 +153,7 @@ def setfsgid(gid: int) -> int:
 
 
 def capget() -> bytes:
-    """The calling thread's capabilities, for `capset`."""
+    """Return the calling thread's capabilities, for `capset`."""
     sets = ctypes.create_string_buffer(_CAPABILITIES_BYTES)
     if _libc.capget(struct.pack("=Ii", _CAPABILITY_VERSION, 0), sets) < 0:
         _raise("capget")
@@ -204,13 +206,15 @@ def mount_setattr(
     propagation: int = 0,
     userns: int = 0,
 ) -> None:
-    """`userns` is a user namespace's descriptor, for MOUNT_ATTR_IDMAP."""
+    """Change a mount's attributes. `userns` is a user namespace's descriptor, for
+    MOUNT_ATTR_IDMAP.
+    """
     attributes = struct.pack("=QQQQ", set_, clear, propagation, userns)
     name = os.fsencode(path)
     _syscall("mount_setattr", path, _NR_MOUNT_SETATTR, dirfd, name, flags, attributes, 32)
 
 
 def openat2(dirfd: int, path: StrPath, flags: int, mode: int, resolve: int) -> int:
-    """openat2(2); the descriptor is close-on-exec."""
+    """Call openat2(2); the descriptor is close-on-exec."""
     how = struct.pack("=QQQ", flags | os.O_CLOEXEC, mode, resolve)
     return _syscall("openat2", path, _NR_OPENAT2, dirfd, os.fsencode(path), how, len(how))

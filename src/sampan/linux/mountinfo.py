@@ -1,4 +1,4 @@
-"""Which mount a path lies on, and how that passes later mounts on (proc(5), mountinfo)."""
+"""Find the mount that a path lies on, and its propagation (proc(5), mountinfo)."""
 
 import re
 from pathlib import Path
@@ -17,7 +17,7 @@ class HostMount:
 
 
 def mount_of(path: Path) -> HostMount:
-    """The uppermost mount at or above `path`, links followed."""
+    """Return the uppermost mount at or above `path`, following links."""
     wanted = str(path.resolve())
     best = HostMount("/", shared=False, slave=False)
     for line in Path("/proc/self/mountinfo").read_text().splitlines():

@@ -1,4 +1,4 @@
-"""Mounts: what is mounted, in whose words, and where.
+"""Describe mounts, parse their options, and mount or unmount them.
 
 A `Mount` says what to mount but not where: snapshotters, volumes and the spec builder hand them
 around, `mount_all` puts them at a target. Options are the words of fstab and OCI ("ro", "nosuid",
@@ -80,8 +80,9 @@ _LOCKED = {
 
 @dataclass(frozen=True, slots=True)
 class Mount:
-    """What to mount. `source` of a bind is a path; `lowers` is for overlay only, and so is
-    `owner`, to whom the files that it makes for itself belong (see acting.py)."""
+    """A mount without a target. `source` of a bind is a path. Only overlays have `lowers`, and
+    `owner`, who gets the files that overlayfs makes for itself (see acting.py).
+    """
 
     fstype: str
     source: str
@@ -105,7 +106,9 @@ def overlay(
     options: tuple[str, ...] = (),
     owner: tuple[int, int] | None = None,
 ) -> Mount:
-    """Lower directories uppermost first; without `upper` the mount is read-only (needs two)."""
+    """Describe an overlay mount. `lowers` come uppermost first; without `upper` it is read-only and
+    needs two.
+    """
     if upper is not None:
         options = (f"upperdir={upper}", f"workdir={work}", *options)
     return Mount("overlay", "overlay", options, tuple(str(lower) for lower in lowers), owner)
@@ -166,13 +169,15 @@ def bind(
 
 
 def _bind(source: str, target: Path, parsed: ParsedOptions) -> None:
-    """Clone, change the attributes, and only then attach: nobody sees it writable before."""
+    """Bind-mount `source`, setting the attributes before attaching it, so that it's never seen
+    writable.
+    """
     recursive = libc.AT_RECURSIVE if parsed.flags & libc.MS_REC else 0
     tree = libc.open_tree(
         libc.AT_FDCWD, source, libc.OPEN_TREE_CLONE | libc.OPEN_TREE_CLOEXEC | recursive
     )
     try:
-        attributes = _attributes(parsed.flags)
+        attributes = _convert_flags(parsed.flags)
         if attributes:
             libc.mount_setattr(tree, "", libc.AT_EMPTY_PATH | recursive, set_=attributes)
         libc.move_mount(tree, "", libc.AT_FDCWD, target, libc.MOVE_MOUNT_F_EMPTY_PATH)
@@ -183,8 +188,9 @@ def _bind(source: str, target: Path, parsed: ParsedOptions) -> None:
 
 
 def locked_options(source: str) -> tuple[str, ...]:
-    """What nobody in a user namespace may take away from a mount: the options of binds of `source`
-    that are made there have to say it again. Nothing if it isn't there."""
+    """Return the options of `source`'s mount that a bind in a user namespace must repeat; none if
+    it's missing.
+    """
     try:
         flags = os.statvfs(source).f_flag
     except OSError:
@@ -192,8 +198,10 @@ def locked_options(source: str) -> tuple[str, ...]:
     return tuple(word for word, flag in _LOCKED.items() if flags & flag)
 
 
-def _attributes(flags: int) -> int:
-    """The mount(2) flags that belong to a mount point as MOUNT_ATTR bits (the same numbers)."""
+def _convert_flags(flags: int) -> int:
+    """Return the mount(2) flags that belong to a mount point as MOUNT_ATTR bits (the same
+    numbers).
+    """
     own = libc.MS_RDONLY | libc.MS_NOSUID | libc.MS_NODEV | libc.MS_NOEXEC
     return flags & own
 
@@ -202,12 +210,12 @@ def _escape(path: str) -> str:
     return re.sub(r"([\\:,])", r"\\\1", path)
 
 
-def _overlay_data(lowers: Iterable[str], data: Iterable[str]) -> str:
+def _format_overlay_data(lowers: Iterable[str], data: Iterable[str]) -> str:
     return ",".join(("lowerdir=" + ":".join(map(_escape, lowers)), *data))
 
 
 def _mount_overlay(mount: Mount, parsed: ParsedOptions, target: Path) -> None:
-    data = _overlay_data(mount.lowers, parsed.data)
+    data = _format_overlay_data(mount.lowers, parsed.data)
     if len(os.fsencode(data)) < _PAGE_BYTES:
         libc.mount(mount.source, target, "overlay", parsed.flags, data)
         return
@@ -232,7 +240,7 @@ def _mount_overlay_stepwise(mount: Mount, parsed: ParsedOptions, target: Path) -
             else:
                 libc.fsconfig_flag(context, key)
         libc.fsconfig_create(context)
-        mounted = libc.fsmount(context, _attributes(parsed.flags))
+        mounted = libc.fsmount(context, _convert_flags(parsed.flags))
     finally:
         os.close(context)
     try:
@@ -242,9 +250,13 @@ def _mount_overlay_stepwise(mount: Mount, parsed: ParsedOptions, target: Path) -
 
 
 def _mount_overlay_relative(mount: Mount, parsed: ParsedOptions, target: Path) -> None:
-    """For kernels without lowerdir+: short names, seen from the lower directories' folder."""
+    """Mount an overlay with paths relative to the lowers' folder, for kernels without
+    `lowerdir+`.
+    """
     folder = os.path.commonpath(mount.lowers)
-    data = _overlay_data((os.path.relpath(lower, folder) for lower in mount.lowers), parsed.data)
+    data = _format_overlay_data(
+        (os.path.relpath(lower, folder) for lower in mount.lowers), parsed.data
+    )
     failures: list[OSError] = []
 
     def work() -> None:
@@ -263,7 +275,7 @@ def _mount_overlay_relative(mount: Mount, parsed: ParsedOptions, target: Path) -
 
 
 def make_writable(target: Path) -> None:
-    """What was mounted there with "ro"; mounts bound from it stay read-only."""
+    """Remount a read-only mount as writable; mounts bound from it stay read-only."""
     libc.mount("", target, "", libc.MS_REMOUNT)
 
 
@@ -282,7 +294,7 @@ def make_private(target: Path, *, recursive: bool = True) -> None:
 
 
 def mounts_below(path: Path) -> list[str]:
-    """Mount points at or below `path`, in the order they were mounted (undo from the end)."""
+    """Return the mount points at or below `path`, in the order in which they were mounted."""
     wanted = os.path.realpath(path)
     prefix = wanted.rstrip("/") + "/"
     found = []

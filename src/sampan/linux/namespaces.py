@@ -21,12 +21,12 @@ OWN = Path("/proc/thread-self/ns/net")  # of whoever opens it
 
 
 def open_netns(path: Path) -> int:
-    """A descriptor that keeps the namespace alive; the caller closes it."""
+    """Open a network namespace; the descriptor keeps it alive, and the caller closes it."""
     return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
 
 def is_netns(path: Path) -> bool:
-    """Whether `path` is a namespace's mount and not just the file below it."""
+    """Return whether `path` is a namespace's mount and not just the file below it."""
     try:
         return os.stat(path).st_dev == os.stat(OWN).st_dev  # noqa: PTH116 - nsfs is one device
     except FileNotFoundError:
@@ -34,7 +34,7 @@ def is_netns(path: Path) -> bool:
 
 
 @contextmanager
-def _home() -> Iterator[None]:
+def _return_home() -> Iterator[None]:
     """Bring the calling thread back into the namespace that it has now."""
     home = os.open(OWN, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -46,16 +46,18 @@ def _home() -> Iterator[None]:
 
 @contextmanager
 def entered(netns: int) -> Iterator[None]:
-    """The calling thread is in the namespace behind the descriptor `netns` until the end."""
-    with _home():
+    """Run the block with the calling thread in the network namespace behind the descriptor."""
+    with _return_home():
         libc.setns(netns, libc.CLONE_NEWNET)
         yield
 
 
 @contextmanager
 def entered_new() -> Iterator[None]:
-    """In an empty one, which lives on as long as something that was opened there."""
-    with _home():
+    """Run the block in a new, empty network namespace, which lives as long as sockets opened
+    there.
+    """
+    with _return_home():
         libc.unshare(libc.CLONE_NEWNET)
         yield
 
@@ -80,7 +82,7 @@ def create_netns(path: Path, prepare: Callable[[], None], make: MakeNetns | None
     """
     os.close(os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o444))
     try:
-        with _home():
+        with _return_home():
             if make is None:
                 libc.unshare(libc.CLONE_NEWNET)
             else:

@@ -92,19 +92,19 @@ class Netlink:
             raise failure
 
     def ask(self, request: Request) -> list[bytes]:
-        """The bodies of the answers: one, or as many as a dump has."""
+        """Send a request and return the bodies of its answers: one, or as many as a dump has."""
         self._sequence += 1
         return ask_channel(self._socket, request, self._sequence)
 
     def links(self, master: int = 0) -> list[rtmessages.Link]:
-        """All, or the ports of the bridge with that index."""
+        """Return all links, or the ports of the bridge with the index `master`."""
         return [rtmessages.parse_link(body) for body in self.ask(rtmessages.get_links(master))]
 
     def find_link(self, name: str) -> rtmessages.Link | None:
         return self._find(rtmessages.get_link(name))
 
     def find_link_at(self, index: int) -> rtmessages.Link | None:
-        """By its index; nothing has 0."""
+        """Return the link with this index; None if there is none."""
         return self._find(rtmessages.get_link_at(index)) if index else None
 
     def _find(self, request: Request) -> rtmessages.Link | None:
@@ -124,18 +124,18 @@ class Netlink:
     def addresses(
         self, index: int | None = None, *, version: int = 0
     ) -> list[tuple[int, rtroutes.Interface]]:
-        """(interface's index, address) pairs, of one interface or of all."""
+        """Return (interface index, address) pairs, of one interface or of all."""
         if index is None:
             bodies = self.ask(rtroutes.get_addresses(version=version))
         else:
-            with self._strict():
+            with self._filter_strictly():
                 bodies = self.ask(rtroutes.get_addresses(index, version=version))
         parsed = map(rtroutes.parse_address, bodies)
         return [entry for entry in parsed if entry and index in {None, entry[0]}]
 
     @contextmanager
-    def _strict(self) -> Iterator[None]:
-        """The kernel leaves out what isn't asked for. Before Linux 4.20 it tells everything."""
+    def _filter_strictly(self) -> Iterator[None]:
+        """Let the kernel filter dumps inside the block; before Linux 4.20 it sends everything."""
         with suppress(OSError):
             self._socket.setsockopt(_SOL_NETLINK, _GET_STRICT_CHK, 1)
         try:
@@ -145,12 +145,14 @@ class Netlink:
                 self._socket.setsockopt(_SOL_NETLINK, _GET_STRICT_CHK, 0)
 
     def routes(self, version: int = 4) -> list[rtroutes.Route]:
-        """The unicast routes of the main table; the default one has prefix length 0."""
+        """Return the unicast routes of the main table; the default one has prefix length 0."""
         parsed = map(rtroutes.parse_route, self.ask(rtroutes.get_routes(version)))
         return [route for route in parsed if route]
 
     def claimed(self, version: int = 4) -> list[rtroutes.Net]:
-        """Destinations that any routing table knows, but for defaults (and halves of one)."""
+        """Return the destinations in all routing tables, except for default routes and their
+        halves.
+        """
         bodies = self.ask(rtroutes.get_routes(version))
         parsed = (rtroutes.parse_route(body, claims=True) for body in bodies)
         return [way.destination for way in parsed if way and way.destination.prefixlen > 1]

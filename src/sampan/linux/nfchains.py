@@ -38,7 +38,7 @@ class Chain(NamedTuple):
 
 
 class Hook(NamedTuple):
-    """Where a chain is called from; `drops` what none of its rules decides."""
+    """The netfilter hook that calls a base chain; `drops` means that its policy is drop."""
 
     number: int
     drops: bool
@@ -54,7 +54,7 @@ class Rule:
 
 
 def list_tables() -> set[tuple[str, str]]:
-    """(family, name) pairs."""
+    """Return family and name of all tables."""
     return {
         (_NAMES.get(family, ""), nf.read_text(dict(attributes(data)), 1))
         for family, data in nf.ask(nf.GET_TABLE)
@@ -67,13 +67,13 @@ def list_chains() -> dict[Chain, Hook | None]:
         entry = dict(attributes(data))
         chain = Chain(_NAMES.get(family, ""), nf.read_text(entry, 1), nf.read_text(entry, 3))
         hook = dict(attributes(entry[4])) if 4 in entry else None
-        policy = _number(entry.get(5), ACCEPT)
-        found[chain] = None if hook is None else Hook(_number(hook.get(1)), policy == DROP)
+        policy = _read_number(entry.get(5), ACCEPT)
+        found[chain] = None if hook is None else Hook(_read_number(hook.get(1)), policy == DROP)
     return found
 
 
 def list_rules(chain: Chain) -> list[Rule]:
-    """In order; none when the chain isn't there."""
+    """Return the chain's rules in order; none if the chain doesn't exist."""
     which = nf.text(1, chain.table) + nf.text(2, chain.name)
     answers = nf.ask(nf.GET_RULE, nf.FAMILIES[chain.family], which)
     read = (_read_rule(data) for _, data in answers)
@@ -82,24 +82,24 @@ def list_rules(chain: Chain) -> list[Rule]:
 
 @lru_cache(4096)  # hundreds of bridges have rules of ours: each change of one reads them all
 def _read_rule(data: bytes) -> tuple[tuple[str, str], Rule]:
-    """Table and chain, and what is there."""
+    """Parse a rule's message into (table, chain) and the rule."""
     entry = dict(attributes(data))
     parts = tuple(nf.read_expressions(entry.get(4, b"")))
     (handle,) = struct.unpack(">Q", entry[3])
-    rule = Rule(handle, parts, _comment(entry.get(7, b"")), _read_interface(parts))
+    rule = Rule(handle, parts, _read_comment(entry.get(7, b"")), _read_interface(parts))
     return (nf.read_text(entry, 1), nf.read_text(entry, 2)), rule
 
 
 def _read_interface(parts: Parts) -> tuple[str, str]:
     if [name for name, _ in parts[:2]] != ["meta", "cmp"]:
         return "", ""
-    key = _KEYS.get(_number(parts[0][1].get(2)), "")
+    key = _KEYS.get(_read_number(parts[0][1].get(2)), "")
     value = dict(attributes(parts[1][1].get(3, b""))).get(1, b"")
     return (key, value.rstrip(b"\0").decode(errors="replace")) if key else ("", "")
 
 
 def read_verdict(part: tuple[str, Mapping[int, bytes]]) -> tuple[int, str] | None:
-    """(verdict, the chain it leads to) if the expression decides; a jump's verdict is negative."""
+    """Return an expression's verdict and target chain, or None; a jump's verdict is negative."""
     name, data = part
     value = dict(attributes(data.get(2, b""))) if name == "immediate" else {}
     if 2 not in value:
@@ -109,12 +109,12 @@ def read_verdict(part: tuple[str, Mapping[int, bytes]]) -> tuple[int, str] | Non
 
 
 def read_value(data: Mapping[int, bytes]) -> bytes:
-    """What an "immediate" puts into its register."""
+    """Return the value that an "immediate" expression puts into its register."""
     return dict(attributes(data.get(2, b""))).get(1, b"")
 
 
 def names_target(part: tuple[str, Mapping[int, bytes]], target: str) -> bool:
-    """Whether it is that target of iptables, which nftables has no expression for."""
+    """Return whether the expression is the iptables target of this name."""
     name, data = part
     return name == "target" and nf.read_text(dict(data), 1) == target
 
@@ -123,14 +123,14 @@ def is_jump(verdict: int) -> bool:
     return verdict == _JUMP
 
 
-def _comment(notes: bytes) -> str:
-    """libnftnl's notes are triples: a byte that says what, one of length, the value."""
+def _read_comment(notes: bytes) -> str:
+    """Return the comment in a rule's user data, which are triples of type, length and value."""
     if len(notes) < 2 or notes[0] != 0:
         return ""
     return notes[2 : 2 + notes[1]].rstrip(b"\0").decode(errors="replace")
 
 
-def _number(data: bytes | None, default: int = 0) -> int:
+def _read_number(data: bytes | None, default: int = 0) -> int:
     return default if data is None else int.from_bytes(data)
 
 
@@ -139,7 +139,7 @@ def _number(data: bytes | None, default: int = 0) -> int:
 
 @lru_cache(64)
 def add_table(family: str, name: str) -> Message:
-    """Nothing if it is there."""
+    """Return the message that adds a table unless it exists."""
     return Message(nf.NEW_TABLE, nf.FAMILIES[family], nf.text(1, name), CREATE)
 
 
@@ -148,15 +148,17 @@ def delete_table(family: str, name: str) -> Message:
 
 
 def add_chain(chain: Chain) -> Message:
-    return Message(nf.NEW_CHAIN, nf.FAMILIES[chain.family], _names(chain, 3), CREATE)
+    return Message(nf.NEW_CHAIN, nf.FAMILIES[chain.family], _pack_names(chain, 3), CREATE)
 
 
 @lru_cache(64)
 def add_base_chain(
     chain: Chain, hook: int, *, kind: str = "filter", priority: int = 0, policy: int | None = None
 ) -> Message:
-    """One that the kernel calls. If it is there only a policy that is given changes."""
-    body = _names(chain, 3)
+    """Return the message that adds a chain at a hook; of an existing chain only a given policy
+    changes.
+    """
+    body = _pack_names(chain, 3)
     body += nf.nest(4, nf.be32(1, hook), attr(2, struct.pack(">i", priority))) + nf.text(7, kind)
     if policy is not None:
         body += nf.be32(5, policy)
@@ -165,25 +167,28 @@ def add_base_chain(
 
 @lru_cache(64)
 def flush_chain(chain: Chain) -> Message:
-    return Message(nf.DELETE_RULE, nf.FAMILIES[chain.family], _names(chain, 2))
+    return Message(nf.DELETE_RULE, nf.FAMILIES[chain.family], _pack_names(chain, 2))
 
 
 def delete_chain(chain: Chain) -> Message:
-    return Message(nf.DELETE_CHAIN, nf.FAMILIES[chain.family], _names(chain, 3))
+    return Message(nf.DELETE_CHAIN, nf.FAMILIES[chain.family], _pack_names(chain, 3))
 
 
 def delete_rule(chain: Chain, handle: int) -> Message:
-    body = _names(chain, 2) + attr(3, struct.pack(">Q", handle))
+    body = _pack_names(chain, 2) + attr(3, struct.pack(">Q", handle))
     return Message(nf.DELETE_RULE, nf.FAMILIES[chain.family], body)
 
 
 def accept_interface(chain: Chain, key: str, name: str) -> Message:
-    """What comes from ("iifname") or goes to ("oifname") an interface."""
+    """Return the message for a rule that accepts packets from ("iifname") or to ("oifname") an
+    interface.
+    """
     match = nf.load_meta(_INTERFACES[key]), nf.equals(name.encode().ljust(_NAME_BYTES, b"\0"))
     return add_rule(chain, *match, nf.expression("counter"), nf.decide(ACCEPT))
 
 
 def jump(chain: Chain, target: str, *match: bytes, before: int = 0) -> Message:
+    """Return the message for a rule that jumps to the chain `target` if all of `match` holds."""
     return add_rule(
         chain, *match, nf.expression("counter"), nf.decide(_JUMP, target), before=before
     )
@@ -193,5 +198,5 @@ def add_rule(chain: Chain, *parts: bytes, before: int = 0) -> Message:
     return nf.new_rule(nf.FAMILIES[chain.family], chain.table, chain.name, *parts, before=before)
 
 
-def _names(chain: Chain, kind: int) -> bytes:
+def _pack_names(chain: Chain, kind: int) -> bytes:
     return nf.text(1, chain.table) + nf.text(kind, chain.name)

@@ -61,14 +61,15 @@ class Message(NamedTuple):
 
 
 def commit(changes: Sequence[Message], channel: socket.socket | None = None) -> None:
-    """All or none, in the thread's network namespace or that of an open channel, which isn't to be
-    used again after a failure. Raises NetlinkError."""
+    """Apply the changes as one transaction, in the thread's network namespace or through `channel`,
+    which a failure makes unusable. Raises NetlinkError.
+    """
     if not changes:
         return
     parts = [_pack(_BATCH_BEGIN, REQUEST, 0, _BATCH)]
     for number, change in enumerate(changes, start=1):
         flags = REQUEST | change.flags | (ACK if number == len(changes) else 0)
-        parts.append(_pack(SUBSYSTEM << 8 | change.kind, flags, number, _body(change)))
+        parts.append(_pack(SUBSYSTEM << 8 | change.kind, flags, number, _pack_body(change)))
     parts.append(_pack(_BATCH_END, REQUEST, 0, _BATCH))
     whole = b"".join(parts)
     if channel is not None:
@@ -80,7 +81,7 @@ def commit(changes: Sequence[Message], channel: socket.socket | None = None) -> 
 
 
 def _exchange(channel: socket.socket, whole: bytes, last: int) -> None:
-    """Returns when the change of that number is acknowledged."""
+    """Send a batch and wait until the change numbered `last` is acknowledged."""
     channel.send(whole)
     while True:
         for kind, _, sequence, body in split_messages(channel.recv(_BUFFER_BYTES)):
@@ -94,8 +95,8 @@ def _exchange(channel: socket.socket, whole: bytes, last: int) -> None:
 
 
 def ask(kind: int, family: int = 0, body: bytes = b"") -> list[tuple[int, bytes]]:
-    """(family, attributes) of everything of a kind."""
-    request = Request(SUBSYSTEM << 8 | kind, DUMP, _body(Message(kind, family, body)))
+    """Dump all objects of a kind, and return family and attributes of each."""
+    request = Request(SUBSYSTEM << 8 | kind, DUMP, _pack_body(Message(kind, family, body)))
     try:
         with Netlink(NETFILTER) as netlink:
             return [(data[0], data[GENERAL_BYTES:]) for data in netlink.ask(request)]
@@ -115,7 +116,8 @@ def open_channel(buffer_bytes: int) -> socket.socket:
 
 
 def subscribe() -> socket.socket:
-    """Non-blocking; gets notice of every change in the thread's network namespace from now on.
+    """Return a non-blocking socket that gets a notice of every change in the thread's network
+    namespace.
 
     A transaction's notices come all at once: what has no room for them loses some every time.
     """
@@ -129,7 +131,7 @@ def _pack(kind: int, flags: int, sequence: int, body: bytes) -> bytes:
     return HEADER.pack(HEADER.size + len(body), kind, flags, sequence, 0) + body
 
 
-def _body(message: Message) -> bytes:
+def _pack_body(message: Message) -> bytes:
     return struct.pack(">BBH", message.family, 0, 0) + message.body
 
 
@@ -161,7 +163,7 @@ _remembered = lru_cache(256)  # the rules of all containers have the same parts
 
 @_remembered
 def equals(value: bytes) -> bytes:
-    """What register 1 has."""
+    """Return the expression that ends a rule unless register 1 holds `value`."""
     return expression("cmp", be32(1, 1), be32(2, 0), nest(3, attr(1, value)))
 
 
@@ -182,13 +184,13 @@ def load_value(register: int, value: bytes) -> bytes:
 
 
 def decide(verdict: int, chain: str = "") -> bytes:
-    """`verdict` is of NF_* or NFT_*; `chain` where it leads."""
+    """Return the expression for a verdict (NF_* or NFT_*); `chain` is the target of a jump."""
     words = [be32(1, verdict & 0xFFFFFFFF), *([text(2, chain)] if chain else [])]
     return expression("immediate", be32(1, 0), nest(2, nest(2, *words)))
 
 
 def read_expressions(data: bytes) -> list[tuple[str, dict[int, bytes]]]:
-    """(name, attributes) of each part of a rule."""
+    """Return name and attributes of each expression of a rule."""
     found = []
     for _, part in attributes(data):
         entry = dict(attributes(part))
@@ -199,7 +201,9 @@ def read_expressions(data: bytes) -> list[tuple[str, dict[int, bytes]]]:
 def new_rule(
     family: int, table: str, chain: str, *parts: bytes, before: int = 0, more: bytes = b""
 ) -> Message:
-    """At the end of the chain, or before the rule with the handle `before`."""
+    """Return the message that adds a rule at the chain's end, or before the rule with the handle
+    `before`.
+    """
     where = attr(6, struct.pack(">Q", before)) if before else b""
     body = text(1, table) + text(2, chain) + nest(4, *parts) + where + more
     return Message(NEW_RULE, family, body, CREATE | (0 if before else APPEND))

@@ -14,7 +14,9 @@ from sampan.linux.rtmessages import CREATE, attr
 
 
 class Kind(NamedTuple):
-    """Addresses of one IP version: the family of their tables, how nft(8) numbers their type."""
+    """The key type of one IP version: the family of its tables, nft(8)'s number for it, and its
+    size.
+    """
 
     family: int
     type: int
@@ -35,31 +37,39 @@ _AT_ONCE = 500  # elements; an attribute has 64 KiB at most
 
 
 def add_addresses(kind: Kind, table: str, name: str, number: int) -> Message:
-    """A set; `number` is its own in the transaction."""
-    notes = _notes(_NETWORK_ORDER)
-    return _new_set(kind, _names(table, name), number, (kind.type, kind.size_bytes), notes)
+    """Return the message that adds a set of addresses; `number` identifies it in the
+    transaction.
+    """
+    notes = _pack_orders(_NETWORK_ORDER)
+    return _make_set(kind, _pack_names(table, name), number, (kind.type, kind.size_bytes), notes)
 
 
 def add_verdicts(kind: Kind, table: str, name: str, number: int) -> Message:
-    """A map of addresses to what is to be done; `number` is its own in the transaction."""
+    """Return the message that adds a map from addresses to verdicts; `number` identifies it in the
+    transaction.
+    """
     key, data = (kind.type, kind.size_bytes), (_VERDICT, _BYTES)
-    notes = _notes(_NETWORK_ORDER, 0)
-    return _new_set(kind, _names(table, name), number, key, notes, flags=_MAP, data=data)
+    notes = _pack_orders(_NETWORK_ORDER, 0)
+    return _make_set(kind, _pack_names(table, name), number, key, notes, flags=_MAP, data=data)
 
 
 def add_element(kind: Kind, table: str, name: str, address: bytes, goto: str = "") -> Message:
-    """`goto`: the chain that a map of verdicts leads to."""
+    """Return the message that adds an address to a set, or to a verdict map with the chain
+    `goto`.
+    """
     verdict = nf.nest(2, nf.be32(1, _GOTO & 0xFFFFFFFF), nf.text(2, goto)) if goto else b""
-    body = _elements(table, name, [(address, verdict)])
+    body = _pack_elements(table, name, [(address, verdict)])
     return Message(nf.NEW_ELEMENTS, kind.family, body, CREATE)
 
 
 def delete_element(kind: Kind, table: str, name: str, address: bytes) -> Message:
-    return Message(nf.DELETE_ELEMENTS, kind.family, _elements(table, name, [(address, b"")]))
+    return Message(nf.DELETE_ELEMENTS, kind.family, _pack_elements(table, name, [(address, b"")]))
 
 
 def look_up(name: str, *, verdict: bool = False) -> bytes:
-    """Go on if register 1 is in the set; do what a map of verdicts says."""
+    """Return the expression that matches if register 1 is in the set, or applies a map's
+    `verdict`.
+    """
     more = [nf.be32(3, _VERDICT_REGISTER)] if verdict else []
     return nf.expression("lookup", nf.text(1, name), nf.be32(2, 1), *more)
 
@@ -67,23 +77,25 @@ def look_up(name: str, *, verdict: bool = False) -> bytes:
 def take_turns(
     kind: Kind, table: str, addresses: Sequence[bytes], number: int
 ) -> tuple[list[Message], bytes]:
-    """What to send before the rule, and its part that puts one after the other in register 1."""
+    """Return the messages for an anonymous map, and the expressions that load its addresses into
+    register 1 in turn.
+    """
     name = "__map%d"  # the kernel numbers them; the rule finds its own by `number`
     key, data = (_INTEGER, _BYTES), (kind.type, kind.size_bytes)
-    words = _notes(_HOST_ORDER, _NETWORK_ORDER)
+    words = _pack_orders(_HOST_ORDER, _NETWORK_ORDER)
     flags = _ANONYMOUS | _CONSTANT | _MAP
-    names = _names(table, name)
-    made = [_new_set(kind, names, number, key, words, flags=flags, data=data)]
+    names = _pack_names(table, name)
+    made = [_make_set(kind, names, number, key, words, flags=flags, data=data)]
     pairs = [(struct.pack("=I", turn), attr(1, address)) for turn, address in enumerate(addresses)]
     for first in range(0, len(pairs), _AT_ONCE):
-        body = _elements(table, name, pairs[first : first + _AT_ONCE]) + nf.be32(4, number)
+        body = _pack_elements(table, name, pairs[first : first + _AT_ONCE]) + nf.be32(4, number)
         made.append(Message(nf.NEW_ELEMENTS, kind.family, body, CREATE))
     turn = nf.expression("numgen", nf.be32(1, 1), nf.be32(2, len(addresses)), nf.be32(3, 0))
     which = nf.text(1, name), nf.be32(2, 1), nf.be32(3, 1), nf.be32(4, number)
     return made, turn + nf.expression("lookup", *which)
 
 
-def _new_set(
+def _make_set(
     kind: Kind,
     names: bytes,
     number: int,
@@ -93,7 +105,7 @@ def _new_set(
     flags: int = 0,
     data: tuple[int, int] | None = None,
 ) -> Message:
-    """`key`, `data`: type and size."""
+    """Return the message that adds a set or map; `key` and `data` are pairs of type and size."""
     body = names + nf.be32(3, flags)
     body += nf.be32(4, key[0]) + nf.be32(5, key[1])
     if data:
@@ -101,18 +113,18 @@ def _new_set(
     return Message(nf.NEW_SET, kind.family, body + nf.be32(10, number) + attr(13, notes), CREATE)
 
 
-def _notes(*orders: int) -> bytes:
-    """Byte orders of keys and data."""
+def _pack_orders(*orders: int) -> bytes:
+    """Return the user data that tell nft(8) the byte orders of keys and values."""
     return b"".join(struct.pack("=BBI", kind, _BYTES, order) for kind, order in enumerate(orders))
 
 
-def _elements(table: str, name: str, pairs: Sequence[tuple[bytes, bytes]]) -> bytes:
+def _pack_elements(table: str, name: str, pairs: Sequence[tuple[bytes, bytes]]) -> bytes:
     parts = [
         nf.nest(1, nf.nest(1, attr(1, key)), *([nf.nest(2, data)] if data else []))
         for key, data in pairs
     ]
-    return _names(table, name) + nf.nest(3, *parts)
+    return _pack_names(table, name) + nf.nest(3, *parts)
 
 
-def _names(table: str, name: str) -> bytes:
+def _pack_names(table: str, name: str) -> bytes:
     return nf.text(1, table) + nf.text(2, name)

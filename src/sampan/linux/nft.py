@@ -77,7 +77,7 @@ class Nft:
 
     # Any: what nft lists is a JSON document of many shapes (libnftables-json(5))
     def list(self, what: str) -> list[dict[str, Any]]:
-        """The objects of `list <what>`, each a one-key dict such as {"rule": {...}}."""
+        """Return the objects of `list <what>`, each a one-key dict such as {"rule": {...}}."""
         output = self.run(f"list {what}")
         found: list[dict[str, Any]] = json.loads(output)["nftables"] if output else []
         return [entry for entry in found if "metainfo" not in entry]

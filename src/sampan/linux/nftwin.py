@@ -42,7 +42,9 @@ _SET_ID = 10
 
 
 class NftTwin:
-    """Close it, or use it as a context manager."""
+    """A private namespace that compiles nftables commands. Close it, or use it as a context
+    manager.
+    """
 
     def __init__(self) -> None:
         with namespaces.entered_new():
@@ -60,7 +62,9 @@ class NftTwin:
         self._notices.close()
 
     def run(self, commands: str) -> None:
-        """All or nothing. Raises RulesetRefused."""
+        """Apply the commands to the thread's network namespace as one transaction. Raises
+        RulesetRefused.
+        """
         changes = self.translate(commands)
         try:
             nf.commit(changes)
@@ -68,14 +72,18 @@ class NftTwin:
             raise RulesetRefused(str(error.strerror), commands) from error
 
     def translate(self, commands: str) -> list[Message]:
-        """What the commands are in messages; from now on the twin has it. Raises RulesetRefused."""
+        """Apply the commands to the twin alone, and return them as messages. Raises
+        RulesetRefused.
+        """
         self._nft.run(commands)
         return [
             change for kind, body in self._read_notices() for change in _make_requests(kind, body)
         ]
 
     def _read_notices(self) -> Iterator[tuple[int, bytes]]:
-        """The kernel has queued the notices before the commands' answer."""
+        """Yield type and body of the twin's notices, which the kernel queued before the commands
+        returned.
+        """
         while True:
             try:
                 data = self._notices.recv(1 << 20)
@@ -88,6 +96,7 @@ class NftTwin:
 
 
 def _make_requests(kind: int, body: bytes) -> Iterator[Message]:
+    """Yield the messages that repeat the change which a notice reports."""
     if kind not in _KEPT:  # what goes with its table, and the end of the transaction
         return
     family, data = body[0], body[nf.GENERAL_BYTES :]

@@ -31,7 +31,9 @@ _FIRST_PID_NAMESPACE = 0xEFFFFFFC  # PROC_PID_INIT_INO of <linux/proc_ns.h>
 
 @dataclass(frozen=True, slots=True)
 class RulesetChange:
-    """What others did: `tables` they touched, and those whose chains or rules changed or went."""
+    """The `tables` that other programs touched; `structure` has those whose chains or rules
+    changed.
+    """
 
     tables: frozenset[str] = frozenset()
     structure: frozenset[str] = frozenset()
@@ -39,9 +41,8 @@ class RulesetChange:
 
 
 class RulesetWatch:
-    """Subscribed to the ruleset of the network namespace of the thread that makes it.
-
-    That is the thread `own_thread`, which is to be left out.
+    """A subscription to the ruleset of the creating thread's network namespace. It ignores the
+    changes of `own_thread`.
     """
 
     def __init__(self, own_thread: int) -> None:
@@ -63,15 +64,15 @@ class RulesetWatch:
         commit([add_table("ip", name), delete_table("ip", name)])
         tables: set[str] = set()
         while True:  # the kernel has queued the notices before `run` returned
-            for kind, body in _messages(self._socket.recv(_BUFFER_BYTES)):
+            for kind, body in _split_notices(self._socket.recv(_BUFFER_BYTES)):
                 found = dict(attributes(body, _NFGENMSG_BYTES))
                 if kind != _NEWGEN:
-                    tables.add(_table_name(found))
+                    tables.add(_read_table_name(found))
                 elif name in tables:
-                    return _author(found)
+                    return _read_author(found)
 
     def drain(self) -> RulesetChange:
-        """Everything that others committed since the last call."""
+        """Return the changes that others committed since the last call."""
         tables: set[str] = set()
         structure: set[str] = set()
         lost = False
@@ -85,19 +86,21 @@ class RulesetWatch:
                     raise
                 lost = True
                 continue
-            for kind, table in self._committed(data):
+            for kind, table in self._parse_foreign(data):
                 tables.add(table)
                 if kind in _STRUCTURE:
                     structure.add(table)
 
-    def _committed(self, data: bytes) -> Iterator[tuple[int, str]]:
-        """A transaction's notices come first; the one that closes it says who did it."""
-        for kind, body in _messages(data):
+    def _parse_foreign(self, data: bytes) -> Iterator[tuple[int, str]]:
+        """Yield type and table of each foreign change; only a transaction's last notice names its
+        author.
+        """
+        for kind, body in _split_notices(data):
             found = dict(attributes(body, _NFGENMSG_BYTES))
             if kind != _NEWGEN:
-                self._pending.append((kind, _table_name(found)))
+                self._pending.append((kind, _read_table_name(found)))
                 continue
-            if _author(found) != self._own_thread:
+            if _read_author(found) != self._own_thread:
                 yield from self._pending
             self._pending = []
 
@@ -106,16 +109,16 @@ def _is_first_namespace() -> bool:
     return os.stat("/proc/self/ns/pid").st_ino == _FIRST_PID_NAMESPACE  # noqa: PTH116 - a magic link
 
 
-def _table_name(found: dict[int, bytes]) -> str:
+def _read_table_name(found: dict[int, bytes]) -> str:
     return found.get(_TABLE_NAME, b"").rstrip(b"\0").decode(errors="replace")
 
 
-def _author(found: dict[int, bytes]) -> int:
+def _read_author(found: dict[int, bytes]) -> int:
     number: int = struct.unpack(">I", found.get(_GEN_PROC_PID, b"\0" * 4))[0]
     return number
 
 
-def _messages(data: bytes) -> Iterator[tuple[int, bytes]]:
+def _split_notices(data: bytes) -> Iterator[tuple[int, bytes]]:
     for kind, _, _, body in split_messages(data):
         if kind >> 8 == _SUBSYSTEM:
             yield kind & 0xFF, body

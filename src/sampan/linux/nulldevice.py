@@ -14,7 +14,7 @@ _PATH = "/dev/null"
 
 
 def open_null() -> int:
-    """A descriptor whose owner and mode nobody can change; before Linux 5.12 a plain one."""
+    """Open /dev/null so that nobody can change its owner or mode; before Linux 5.12, plainly."""
     with suppress(OSError):
         tree = libc.open_tree(libc.AT_FDCWD, _PATH, libc.OPEN_TREE_CLONE | libc.OPEN_TREE_CLOEXEC)
         try:

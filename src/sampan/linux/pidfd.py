@@ -7,18 +7,18 @@ from typing import Self
 
 
 class PidFd:
-    """Owns a pidfd. Not only for children; of others no exit status can be had."""
+    """An open pidfd of any process; it gives no exit status."""
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
 
     @classmethod
     def open(cls, pid: int) -> Self:
-        """Raises ProcessLookupError when there's no such process."""
+        """Open a process's descriptor. Raises ProcessLookupError if there's no such process."""
         return cls(os.pidfd_open(pid))
 
     def send_signal(self, number: int) -> None:
-        """Raises ProcessLookupError when the process has ended."""
+        """Send a signal. Raises ProcessLookupError if the process has ended."""
         signal.pidfd_send_signal(self._fd, number)
 
     async def wait(self) -> None:
@@ -43,7 +43,7 @@ class PidFd:
 
 
 def start_tick(pid: int) -> int | None:
-    """Clock tick at which process `pid` started (proc(5) stat, field 22); None if there's none.
+    """Return the clock tick at which the process started; None if there's no such process.
 
     With the pid it names one process until the next boot.
     """

@@ -66,7 +66,7 @@ MACVLAN_MODES = {"private": 1, "vepa": 2, "bridge": 4, "passthru": 8}
 
 @dataclass(frozen=True, slots=True)
 class Macvlan:
-    """`name` in the namespace `netns`, a second face of the link with index `parent` here."""
+    """A macvlan interface `name` in the namespace `netns`, on the link with the index `parent`."""
 
     name: str
     parent: int
@@ -82,7 +82,7 @@ IPVLAN_FLAGS = {"bridge": 0, "private": 1, "vepa": 2}
 
 @dataclass(frozen=True, slots=True)
 class Ipvlan:
-    """As Macvlan, but with the MAC of the parent."""
+    """An ipvlan interface `name` in the namespace `netns`; it has the MAC of its `parent`."""
 
     name: str
     parent: int
@@ -126,7 +126,7 @@ def pack_mac(mac: str) -> bytes:
 
 
 def attributes(data: bytes, offset: int = 0) -> Iterator[tuple[int, bytes]]:
-    """The attributes of a message from `offset` on; the nested flag is taken off the type."""
+    """Yield type and value of a message's attributes from `offset` on, without the nested flag."""
     while offset + 4 <= len(data):
         length, kind = struct.unpack_from("=HH", data, offset)
         if length < 4:
@@ -165,8 +165,9 @@ def set_up(index: int, *, up: bool = True) -> Request:
 
 
 def set_ipv4_setting(index: int, number: int, value: int) -> Request:
-    """One of net/ipv4/conf/<interface>, without the way through /proc/sys, which takes longer with
-    each network namespace."""
+    """Return the request that sets a value of net/ipv4/conf/<interface>; /proc/sys is slower with
+    many namespaces.
+    """
     conf = nest(socket.AF_INET, nest(_INET_CONF, u32(number, value)))
     body = _pack_link(index=index) + nest(_IFLA_AF_SPEC, conf)
     return Request(_SETLINK, ACK, body)
@@ -178,7 +179,9 @@ def set_master(index: int, master: int) -> Request:
 
 
 def bridge_port(name: str, *, hairpin: bool, isolated: bool = False) -> Request:
-    """Options of a bridge's port; an isolated one talks to the bridge itself only."""
+    """Return the request that sets a bridge port's options; an isolated port talks to the bridge
+    only.
+    """
     options = attr(_BRPORT_MODE, bytes([hairpin]))
     if isolated:
         options += attr(_BRPORT_ISOLATED, b"\1")
@@ -188,7 +191,7 @@ def bridge_port(name: str, *, hairpin: bool, isolated: bool = False) -> Request:
 
 
 def create_bridge(name: str, *, mac: str = "", mtu: int = 0, snooping: bool = True) -> Request:
-    """A bridge that is up. With `mac` given the address doesn't follow its ports.
+    """Return the request for a bridge that is up. With `mac`, its address doesn't follow its ports.
 
     With `snooping` the bridge learns who listens to which multicast group.
     """
@@ -251,12 +254,16 @@ def create_vxlan_link(name: str, mtu: int, bridge: int, netns: int | None, *data
 
 
 def delete_link(index: int) -> Request:
-    """Blocks for tens of milliseconds: the kernel waits until nobody can use the link."""
+    """Return the request that deletes a link. The kernel takes tens of milliseconds to answer
+    it.
+    """
     return Request(_DELLINK, ACK, _pack_link(index=index))
 
 
 def delete_links(indexes: Iterable[int], group: int) -> list[Request]:
-    """Delete links together, so that the kernel waits once. `group`: a number that no link has."""
+    """Return the requests that delete links together, so that the kernel waits once. No link may
+    have `group`.
+    """
     number = u32(_IFLA_GROUP, group)
     joining = [Request(_SETLINK, ACK, _pack_link(index=index) + number) for index in indexes]
     body = _pack_link() + number
@@ -264,7 +271,7 @@ def delete_links(indexes: Iterable[int], group: int) -> list[Request]:
 
 
 def get_links(master: int = 0) -> Request:
-    """All, or a bridge's ports."""
+    """Return the request that dumps all links, or the ports of the bridge `master`."""
     body = _pack_link()
     return Request(_GETLINK, DUMP, body + (u32(_IFLA_MASTER, master) if master else b""))
 
@@ -279,7 +286,7 @@ def get_link_at(index: int) -> Request:
 
 
 def parse_failure(body: bytes) -> NetlinkError | None:
-    """What an acknowledgement says; None for success. With CAP_ACK the request isn't echoed."""
+    """Return the error in an acknowledgement that doesn't echo its request; None for success."""
     number = -struct.unpack_from("=i", body)[0]
     if number == 0:
         return None

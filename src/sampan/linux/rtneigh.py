@@ -40,7 +40,9 @@ _NDMSG = struct.Struct("=BxHiHBB")
 
 @dataclass(frozen=True, slots=True)
 class Vxlan:
-    """`local` is the tunnel end here; `bridge` the index of the bridge that it is a port of."""
+    """A VXLAN device. `local` is its tunnel end, `bridge` the index of the bridge that it is a port
+    of.
+    """
 
     name: str
     vni: int
@@ -51,8 +53,9 @@ class Vxlan:
 
 
 def create_vxlan(link: Vxlan, netns: int | None = None) -> Request:
-    """Up, in its bridge; knows nobody yet. In the namespace `netns`, while its tunnels begin in the
-    present one."""
+    """Return the request for a VXLAN device without peers in the namespace `netns`; its tunnels
+    begin in the present one.
+    """
     return create_vxlan_link(
         *(link.name, link.mtu, link.bridge, netns),
         u32(_VXLAN_ID, link.vni),
@@ -63,37 +66,37 @@ def create_vxlan(link: Vxlan, netns: int | None = None) -> Request:
     )
 
 
-def _entry(family: int, index: int, flags: int, destination: str, mac: str) -> bytes:
+def _pack_entry(family: int, index: int, flags: int, destination: str, mac: str) -> bytes:
     body = _NDMSG.pack(family, 0, index, _NUD_PERMANENT, flags, 0)
     body += attr(_NDA_DST, ip_address(destination).packed)
     return body + (attr(_NDA_LLADDR, pack_mac(mac)) if mac else b"")
 
 
-def _family(address: str) -> socket.AddressFamily:
+def _choose_family(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
 def set_neighbour(index: int, address: str, mac: str) -> Request:
-    body = _entry(_family(address), index, 0, address, mac)
+    body = _pack_entry(_choose_family(address), index, 0, address, mac)
     return Request(_NEWNEIGH, ACK | CREATE | REPLACE, body)
 
 
 def drop_neighbour(index: int, address: str) -> Request:
-    return Request(_DELNEIGH, ACK, _entry(_family(address), index, 0, address, ""))
+    return Request(_DELNEIGH, ACK, _pack_entry(_choose_family(address), index, 0, address, ""))
 
 
 def set_tunnel(index: int, mac: str, end: str) -> Request:
-    """What is for `mac` goes to the tunnel end `end`."""
-    body = _entry(_AF_BRIDGE, index, _NTF_SELF, end, mac)
+    """Return the request that sends frames for `mac` to the tunnel end `end`."""
+    body = _pack_entry(_AF_BRIDGE, index, _NTF_SELF, end, mac)
     return Request(_NEWNEIGH, ACK | CREATE | REPLACE, body)
 
 
 def drop_tunnel(index: int, mac: str, end: str) -> Request:
-    return Request(_DELNEIGH, ACK, _entry(_AF_BRIDGE, index, _NTF_SELF, end, mac))
+    return Request(_DELNEIGH, ACK, _pack_entry(_AF_BRIDGE, index, _NTF_SELF, end, mac))
 
 
 def _dump(netlink: Netlink, family: int, index: int) -> Iterator[tuple[str, str]]:
-    """(destination, MAC) of the permanent entries of one device."""
+    """Yield destination and MAC of one device's permanent entries."""
     head = _NDMSG.pack(family, 0, 0, 0, 0, 0)
     for body in netlink.ask(Request(_GETNEIGH, DUMP, head)):
         _, _, where, state, _, _ = _NDMSG.unpack_from(body)
@@ -104,18 +107,18 @@ def _dump(netlink: Netlink, family: int, index: int) -> Iterator[tuple[str, str]
 
 
 def neighbours(netlink: Netlink, index: int, *, six: bool = False) -> dict[str, str]:
-    """Address -> MAC, `six` of both IP versions."""
+    """Return the MACs of a device's permanent neighbours by address; with `six`, IPv6 ones too."""
     found = dict(_dump(netlink, socket.AF_INET, index))
     return found | dict(_dump(netlink, socket.AF_INET6, index)) if six else found
 
 
 def tunnels(netlink: Netlink, index: int) -> dict[str, str]:
-    """MAC -> tunnel end."""
+    """Return a VXLAN device's tunnel ends by MAC."""
     return {mac: end for end, mac in _dump(netlink, _AF_BRIDGE, index)}
 
 
 def find_vxlan(netlink: Netlink, name: str) -> tuple[int, Vxlan] | None:
-    """(index, what it is) of a VXLAN device; None if there is no link of that name and kind."""
+    """Return index and settings of the VXLAN device with this name; None if there is none."""
     link = netlink.find_link(name)
     if link is None or link.kind != "vxlan":
         return None

@@ -50,7 +50,7 @@ class Route:
     index: int  # of the interface
 
 
-def _family(version: int) -> int:
+def _choose_family(version: int) -> int:
     return socket.AF_INET if version == 4 else socket.AF_INET6
 
 
@@ -58,7 +58,7 @@ def add_address(index: int, address: Interface) -> Request:
     local = address.ip.packed
     flags = _IFA_F_NODAD if address.version == 6 else 0
     body = _IFADDR.pack(
-        _family(address.version), address.network.prefixlen, flags, _SCOPE_UNIVERSE, index
+        _choose_family(address.version), address.network.prefixlen, flags, _SCOPE_UNIVERSE, index
     )
     body += attr(_IFA_LOCAL, local) + attr(_IFA_ADDRESS, local)
     if isinstance(address, IPv4Interface) and address.network.prefixlen < 31:
@@ -67,16 +67,26 @@ def add_address(index: int, address: Interface) -> Request:
 
 
 def delete_address(index: int, address: Interface) -> Request:
-    body = _IFADDR.pack(_family(address.version), address.network.prefixlen, 0, 0, index)
+    body = _IFADDR.pack(_choose_family(address.version), address.network.prefixlen, 0, 0, index)
     return Request(_DELADDR, ACK, body + attr(_IFA_LOCAL, address.ip.packed))
 
 
-def _route_body(
+def _pack_route(
     destination: Net | None, gateway: Address | None, index: int, version: int
 ) -> bytes:
     scope = _SCOPE_UNIVERSE if gateway or version == 6 else _SCOPE_LINK
     length = destination.prefixlen if destination else 0
-    head = (_family(version), length, 0, 0, _RT_TABLE_MAIN, _RTPROT_BOOT, scope, _RTN_UNICAST, 0)
+    head = (
+        _choose_family(version),
+        length,
+        0,
+        0,
+        _RT_TABLE_MAIN,
+        _RTPROT_BOOT,
+        scope,
+        _RTN_UNICAST,
+        0,
+    )
     body = _RTMSG.pack(*head)
     if destination and length:
         body += attr(_RTA_DST, destination.network_address.packed)
@@ -86,16 +96,20 @@ def _route_body(
 
 
 def replace_default_route(gateway: Address, index: int, table: int = 0) -> Request:
-    """The unspecified address: whoever is meant is on the link itself. `table` 0: the main one."""
+    """Return the request that sets the default route of `table` (0: main). An unspecified gateway
+    means on-link.
+    """
     way = None if gateway.is_unspecified else gateway
-    body = _route_body(None, way, index, gateway.version)
+    body = _pack_route(None, way, index, gateway.version)
     if table:
         body += u32(_RTA_TABLE, table)
     return Request(_NEWROUTE, ACK | CREATE | REPLACE, body)
 
 
 def add_mark_rule(mark: int, table: int) -> Request:
-    """IPv4 packets with that mark go by that table. EEXIST if it is there."""
+    """Return the request that routes IPv4 packets with `mark` by `table`. It fails with EEXIST if
+    repeated.
+    """
     body = _RTMSG.pack(socket.AF_INET, 0, 0, 0, 0, 0, 0, _TO_TABLE, 0)
     body += u32(_FRA_PRIORITY, _BEFORE_MAIN) + u32(_FRA_TABLE, table)
     body += u32(_FRA_FWMARK, mark) + u32(_FRA_FWMASK, 0xFFFFFFFF)
@@ -103,29 +117,31 @@ def add_mark_rule(mark: int, table: int) -> Request:
 
 
 def delete_default_route(version: int) -> Request:
-    body = bytearray(_route_body(None, None, 0, version))
+    body = bytearray(_pack_route(None, None, 0, version))
     body[6] = 255  # RT_SCOPE_NOWHERE: whatever its scope is
     return Request(_DELROUTE, ACK, bytes(body))
 
 
 def add_route(destination: Net, index: int, gateway: Address | None = None) -> Request:
-    body = _route_body(destination, gateway, index, destination.version)
+    body = _pack_route(destination, gateway, index, destination.version)
     return Request(_NEWROUTE, ACK | CREATE | REPLACE, body)
 
 
 def get_addresses(index: int = 0, *, version: int = 0) -> Request:
-    """Of one interface, on a socket that checks strictly; else of all."""
-    family = _family(version) if version else socket.AF_UNSPEC
+    """Return the request that dumps addresses; `index` filters only on a socket with strict
+    checking.
+    """
+    family = _choose_family(version) if version else socket.AF_UNSPEC
     return Request(_GETADDR, DUMP, _IFADDR.pack(family, 0, 0, 0, index))
 
 
 def get_routes(version: int) -> Request:
-    return Request(_GETROUTE, DUMP, _RTMSG.pack(_family(version), *[0] * 8))
+    return Request(_GETROUTE, DUMP, _RTMSG.pack(_choose_family(version), *[0] * 8))
 
 
 @lru_cache(_KNOWN)
 def parse_address(body: bytes) -> tuple[int, Interface] | None:
-    """(index of the interface, address)."""
+    """Return the interface's index and the address in a message; None if it has no address."""
     family, prefix, _, _, index = _IFADDR.unpack_from(body)
     values = dict(attributes(body, _IFADDR.size))
     packed = values.get(_IFA_LOCAL) or values.get(_IFA_ADDRESS)
@@ -137,7 +153,7 @@ def parse_address(body: bytes) -> tuple[int, Interface] | None:
 
 @lru_cache(_KNOWN)
 def parse_route(body: bytes, *, claims: bool = False) -> Route | None:
-    """None for what isn't a unicast route of the main table.
+    """Return the route in a message; None unless it is a unicast route of the main table.
 
     With `claims` every route that says an address is spoken for counts: those of other tables
     (policy routing, VPNs), and those that refuse.

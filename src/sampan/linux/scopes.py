@@ -26,7 +26,7 @@ _PATH = re.compile(rf"/(?:[^/]+\.slice/)*?(?:([^/]+\.slice)/)?{_PREFIX}-([^/]+)\
 
 
 def find_obstacle(layout: CgroupLayout, running: Path = RUNNING, bus: Path = BUS) -> str:
-    """Why systemd can't make groups for containers here; "" if it can."""
+    """Return why systemd can't make groups for containers here; "" if it can."""
     if layout.version is not Version.V2:
         return "the host's control groups aren't version 2 alone"
     if not running.is_dir():
@@ -35,12 +35,12 @@ def find_obstacle(layout: CgroupLayout, running: Path = RUNNING, bus: Path = BUS
 
 
 def is_slice(parent: str) -> bool:
-    """Whether a cgroup parent is the name of a slice, and no path."""
+    """Return whether a cgroup parent is the name of a slice, and no path."""
     return _SLICE.fullmatch(parent) is not None
 
 
 def scope_path(slice_name: str, name: str) -> str:
-    """The group of `name`. `a-b.slice` lies in `a.slice`: systemd.slice(5)."""
+    """Return the cgroup path of the scope `name` in a slice; `a-b.slice` lies in `a.slice`."""
     words = slice_name.removesuffix(".slice").split("-") if slice_name != _ROOT else []
     slices = ["-".join(words[: count + 1]) + ".slice/" for count in range(len(words))]
     return f"/{''.join(slices)}{_PREFIX}-{name}.scope"
@@ -51,13 +51,13 @@ def is_scope(group: str) -> bool:
 
 
 def runtime_name(group: str) -> str:
-    """What linux.cgroupsPath says for a group, a scope or not."""
+    """Return OCI's `linux.cgroupsPath` for a cgroup path, which differs for a scope."""
     found = _PATH.fullmatch(group)
     return f"{found[1] or _ROOT}:{_PREFIX}:{found[2]}" if found else group
 
 
 def group_named(runtime_path: str) -> str:
-    """The other way round."""
+    """Return the cgroup path that OCI's `linux.cgroupsPath` means."""
     slice_name, _, rest = runtime_path.partition(f":{_PREFIX}:")
     return scope_path(slice_name, rest) if rest else runtime_path
 

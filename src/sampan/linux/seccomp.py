@@ -51,7 +51,7 @@ _NUMBER_AT, _ARCHITECTURE_AT = 0, 4
 
 
 class _Comparison(ctypes.Structure):
-    """struct scmp_arg_cmp"""
+    """libseccomp's struct scmp_arg_cmp."""
 
     _fields_ = (
         ("arg", ctypes.c_uint),
@@ -61,7 +61,7 @@ class _Comparison(ctypes.Structure):
     )
 
 
-def _library() -> ctypes.CDLL:
+def _load_library() -> ctypes.CDLL:
     try:
         library = ctypes.CDLL(needs.SECCOMP.library)
     except OSError as error:
@@ -85,16 +85,16 @@ def _library() -> ctypes.CDLL:
 
 
 def compile_filter(profile: dict[str, Any]) -> bytes:
-    """The BPF program of an OCI seccomp object.
+    """Compile an OCI seccomp object to a BPF program.
 
     Raises Unsupported for what only the runtime can do (SCMP_ACT_NOTIFY, flags) and Internal when
     the library refuses a rule.
     """
     if profile.get("flags") or profile.get("listenerPath"):
         raise Unsupported("seccomp flags are left to the runtime")
-    library = _library()
+    library = _load_library()
     context = library.seccomp_init(
-        _action(profile["defaultAction"], profile.get("defaultErrnoRet"))
+        _encode_action(profile["defaultAction"], profile.get("defaultErrnoRet"))
     )
     if not context:
         raise Internal("seccomp_init failed")
@@ -118,7 +118,9 @@ def compile_filter(profile: dict[str, Any]) -> bytes:
 
 
 def _refuse_newer(library: ctypes.CDLL, architectures: list[int], names: set[bytes]) -> bytes:
-    """Instructions that answer ENOSYS to system calls with higher numbers than those of `names`."""
+    """Return instructions that answer ENOSYS to system calls with higher numbers than those of
+    `names`.
+    """
     program = b""
     for architecture in architectures:
         end = _OTHER_NUMBERS.get(architecture, 0x7FFFFFFF)
@@ -138,7 +140,7 @@ def _refuse_newer(library: ctypes.CDLL, architectures: list[int], names: set[byt
     return program
 
 
-def _action(name: str, number: int | None) -> int:
+def _encode_action(name: str, number: int | None) -> int:
     try:
         action = _ACTIONS[name]
     except KeyError:
@@ -151,7 +153,7 @@ def _action(name: str, number: int | None) -> int:
 def _add(library: ctypes.CDLL, context: int, rule: dict[str, Any], default: str) -> None:
     if rule["action"] == default and "errnoRet" not in rule:
         return  # the library refuses rules that change nothing
-    action = _action(rule["action"], rule.get("errnoRet"))
+    action = _encode_action(rule["action"], rule.get("errnoRet"))
     tests = [
         _Comparison(arg["index"], _OPERATORS[arg["op"]], arg["value"], arg.get("valueTwo", 0))
         for arg in rule.get("args") or ()

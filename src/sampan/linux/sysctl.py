@@ -9,13 +9,15 @@ _MOST_BYTES = 4096  # the kernel gives no more at once
 
 
 def _open(path: str, flags: int) -> int:
-    """What `sysctl_folder` gave is absolute, and stays what it is."""
+    """Open a path below /proc/sys, or an absolute one from `sysctl_folder`."""
     whole = os.path.join(_ROOT, path)  # noqa: PTH118 - a container's start asks a dozen times
     return os.open(whole, flags | os.O_CLOEXEC)
 
 
 def read_sysctl(path: str) -> str:
-    """The value at a path such as "net/ipv4/ip_forward" (dots may be part of interface names)."""
+    """Return the value at a path such as "net/ipv4/ip_forward" (dots may be part of interface
+    names).
+    """
     held = _open(path, os.O_RDONLY)
     try:
         return os.read(held, _MOST_BYTES).decode().strip()
@@ -33,8 +35,9 @@ def write_sysctl(path: str, value: str) -> None:
 
 @contextmanager
 def sysctl_folder(path: str) -> Iterator[str]:
-    """Another path for the same folder, for those who set many things below it: with 500 network
-    namespaces the kernel takes a millisecond to find what is in net/, and here a hundredth."""
+    """Open a folder and yield a path to it that is quick to look up: with 500 network namespaces, a
+    lookup below net/ takes a millisecond.
+    """
     held = _open(path, os.O_PATH | os.O_DIRECTORY)
     try:
         yield f"/proc/self/fd/{held}"

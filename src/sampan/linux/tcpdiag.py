@@ -29,7 +29,7 @@ _HEAD = struct.Struct("=BBBB")  # family, state, timer, retransmissions; a socke
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """`repeats`: how often the oldest data that nobody has acknowledged was sent again."""
+    """A TCP connection. `repeats` counts the retransmissions of its oldest unacknowledged data."""
 
     local_port: int
     remote: IPv4Address | IPv6Address
@@ -40,18 +40,20 @@ class Connection:
 
 
 def established(*, local_port: int = 0, remote_port: int = 0) -> list[Connection]:
-    """Connections with these ports (0: any). Raises NetlinkError."""
+    """Return the established connections with these ports (0: any). Raises NetlinkError."""
     id_ = _PORTS.pack(local_port, remote_port).ljust(_ID_BYTES, b"\0")
     found: list[Connection] = []
     with Netlink(_NETLINK_SOCK_DIAG) as netlink:
         for family in (socket.AF_INET, socket.AF_INET6):
             wanted = _REQUEST.pack(family, socket.IPPROTO_TCP, 0, 1 << _ESTABLISHED) + id_
-            found += map(_connection, netlink.ask(Request(_BY_FAMILY, DUMP, wanted)))
+            found += map(_parse_connection, netlink.ask(Request(_BY_FAMILY, DUMP, wanted)))
     return found
 
 
 def abort(connection: Connection) -> None:
-    """Nothing if it has ended meanwhile. Raises NetlinkError: EOPNOTSUPP by kernels that can't."""
+    """Reset a connection, unless it has ended. Raises NetlinkError, with EOPNOTSUPP if the kernel
+    can't.
+    """
     wanted = _REQUEST.pack(connection.family, socket.IPPROTO_TCP, 0, _ANY_STATE)
     with Netlink(_NETLINK_SOCK_DIAG) as netlink:
         try:
@@ -61,7 +63,7 @@ def abort(connection: Connection) -> None:
                 raise
 
 
-def _connection(body: bytes) -> Connection:
+def _parse_connection(body: bytes) -> Connection:
     family, _, timer, retransmissions = _HEAD.unpack_from(body)
     id_ = body[_HEAD.size : _HEAD.size + _ID_BYTES]
     local_port, remote_port = _PORTS.unpack_from(id_)

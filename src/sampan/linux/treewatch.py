@@ -1,4 +1,4 @@
-"""Which files below some folders change, through inotify(7), for a thread that may block.
+"""Watch folder trees for changed files through inotify(7), in a thread that may block.
 
 inotify watches single folders: one watch per folder, and new folders get theirs as they appear
 (what was put into them before that is found by looking). When the kernel's queue overflows, the
@@ -34,13 +34,13 @@ _READ_BYTES = 1 << 16
 
 
 class TreeWatch:
-    """Use as a context manager. `skip` says which paths (and what is below) aren't looked at."""
+    """A context manager that watches `roots`, except for the paths that `skip` accepts."""
 
     def __init__(self, roots: Iterable[Path], skip: Callable[[Path], bool]) -> None:
-        """Raises OSError (ENOSPC: the user may have no more watches)."""
+        """Start watching. Raises OSError (ENOSPC: the user may have no more watches)."""
         self._fd = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         if self._fd < 0:
-            raise _failure("inotify_init1", "")
+            raise _make_error("inotify_init1", "")
         self._roots = tuple(roots)
         self._skip = skip
         self._folders: dict[int, Path] = {}
@@ -58,14 +58,14 @@ class TreeWatch:
         os.close(self._fd)
 
     def _add_root(self, root: Path) -> None:
-        """A file is watched through its folder: editors replace files."""
+        """Watch a tree, or a single file through its folder, since editors replace files."""
         if root.is_dir():
             self._add(root)
         else:
             self._watch(root.parent)
 
     def _add(self, folder: Path) -> list[Path]:
-        """Watches the folder and those below; everything that is in them."""
+        """Watch the folder and those below it, and return all paths in them."""
         self._watch(folder)
         found = []
         with os.scandir(folder) as listed:
@@ -82,11 +82,13 @@ class TreeWatch:
     def _watch(self, folder: Path) -> None:
         number = _libc.inotify_add_watch(self._fd, os.fsencode(folder), _MASK)
         if number < 0:
-            raise _failure("inotify_add_watch", str(folder))
+            raise _make_error("inotify_add_watch", str(folder))
         self._folders[number] = folder
 
     def read(self, timeout_s: float | None) -> set[Path]:
-        """What has changed since the last call; waits for the first change."""
+        """Wait up to `timeout_s` for a change, and return the paths that changed since the last
+        call.
+        """
         ready, _, _ = select.select([self._fd], [], [], timeout_s)
         found: set[Path] = set()
         if not ready:
@@ -118,6 +120,6 @@ class TreeWatch:
         return found
 
 
-def _failure(call: str, path: str) -> OSError:
+def _make_error(call: str, path: str) -> OSError:
     number = ctypes.get_errno()
     return OSError(number, os.strerror(number), path or call)

@@ -24,7 +24,7 @@ _WAIT_S = 10.0
 
 
 class NoShiftedOwners(Unsupported):
-    """What a host lacks that has no such mounts."""
+    """The kernel or the file system has no id-mapped mounts."""
 
     def __init__(self, path: Path, reason: str) -> None:
         super().__init__(
@@ -67,7 +67,9 @@ class _Maker:
         self._process.wait()
 
     def make_netns(self) -> int:
-        """Raises OSError if the process is gone, Unavailable if the kernel refuses."""
+        """Ask the process for a network namespace. Raises OSError if it is gone, Unavailable if the
+        kernel refuses.
+        """
         self._channel.send(b"n")
         message, descriptors, _, _ = socket.recv_fds(self._channel, 16, 1)
         if not message:
@@ -88,7 +90,9 @@ def _check(message: bytes, wanted: bytes) -> None:
 
 
 class UserNamespace:
-    """Thread-safe. `path` is where an OCI runtime finds it while the daemon runs."""
+    """The containers' user namespace. OCI runtimes find it at `path` while the daemon runs.
+    Thread-safe.
+    """
 
     def __init__(self, ids: IdMap) -> None:
         self.ids = ids
@@ -105,12 +109,14 @@ class UserNamespace:
         self.path = f"/proc/{os.getpid()}/fd/{self._descriptor}"
 
     def close(self) -> None:
-        """Containers in it stay."""
+        """Release the namespace; containers in it keep running."""
         self._maker.close()
         os.close(self._descriptor)
 
     def make_netns(self) -> int:
-        """The descriptor of a new network namespace that this one owns. Raises Unavailable."""
+        """Create a network namespace that this one owns, and return its descriptor. Raises
+        Unavailable.
+        """
         with self._lock:
             try:
                 return self._maker.make_netns()

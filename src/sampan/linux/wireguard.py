@@ -40,7 +40,9 @@ _ALLOWED_FAMILY, _ALLOWED_ADDRESS, _ALLOWED_LENGTH = 1, 2, 3
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """`address` is where it is reached, at `port`, and the one that it has inside."""
+    """A WireGuard peer. It is reached at `address` and `port`, and has the same address inside the
+    tunnel.
+    """
 
     key: bytes
     address: str
@@ -48,7 +50,7 @@ class Peer:
 
 
 def is_there() -> bool:
-    """Whether the kernel has WireGuard (its module is loaded by the question)."""
+    """Return whether the kernel has WireGuard (its module is loaded by the question)."""
     with namespaces.entered_new(), Netlink() as netlink:
         try:
             netlink.execute(create("probe"))
@@ -60,7 +62,9 @@ def is_there() -> bool:
 
 
 def create(name: str, *, netns: int | None = None, mtu: int = 0) -> Request:
-    """Down and without keys; in the namespace `netns`, while its socket is in the present one."""
+    """Return the request for a device without keys in the namespace `netns`; its socket stays in
+    the present one.
+    """
     return create_plain("wireguard", name, netns=netns, mtu=mtu)
 
 
@@ -73,9 +77,10 @@ def configure(
     gone: Iterable[bytes] = (),
     afresh: bool = False,
 ) -> None:
-    """In this thread's namespace. `gone`: keys of peers to forget. Others that aren't named stay,
-    but with `afresh`."""
-    nested = [_peer(peer) for peer in peers] + [_removal(each) for each in gone]
+    """Set a device's key, port and peers, and remove the peers with the keys `gone`; with `afresh`,
+    all unnamed peers.
+    """
+    nested = [_pack_peer(peer) for peer in peers] + [_pack_removal(each) for each in gone]
     with Netlink(_NETLINK_GENERIC) as netlink:
         head = _GENERIC.pack(_GET_FAMILY, 1, 0)
         asked = Request(_CONTROL, 0, head + attr(_FAMILY_NAME, b"wireguard\0"))
@@ -89,7 +94,7 @@ def configure(
             netlink.execute(Request(family, ACK, body + nest(_PEERS, each)))
 
 
-def _peer(peer: Peer) -> bytes:
+def _pack_peer(peer: Peer) -> bytes:
     address = IPv4Address(peer.address).packed
     allowed = (
         attr(_ALLOWED_FAMILY, struct.pack("=H", socket.AF_INET))
@@ -106,5 +111,5 @@ def _peer(peer: Peer) -> bytes:
     )
 
 
-def _removal(key: bytes) -> bytes:
+def _pack_removal(key: bytes) -> bytes:
     return nest(0, attr(_PEER_KEY, key) + u32(_PEER_FLAGS, _REMOVE))

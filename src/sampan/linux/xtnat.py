@@ -24,7 +24,9 @@ _ALIGNED = 8  # XT_ALIGN
 
 @dataclass(frozen=True, slots=True)
 class Translation:
-    """Of packets to (`DNAT`) or from (`SNAT`) an address and port; "" keeps the address."""
+    """A NAT rule for packets to (`DNAT`) or from (`SNAT`) an address and port; "" keeps the
+    address.
+    """
 
     chain: str
     target: str  # "DNAT" or "SNAT"
@@ -40,10 +42,10 @@ def add_translations(table: str, rules: Sequence[Translation]) -> None:
 
     Raises OSError: without the module (ENOENT, EOPNOTSUPP) too.
     """
-    nf.commit([_rule(table, rule) for rule in rules])
+    nf.commit([_make_rule(table, rule) for rule in rules])
 
 
-def _rule(table: str, rule: Translation) -> nf.Message:
+def _make_rule(table: str, rule: Translation) -> nf.Message:
     proto = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP}[rule.proto]
     packed = socket.inet_aton(rule.address)
     destination = rule.target == "DNAT"
@@ -55,22 +57,24 @@ def _rule(table: str, rule: Translation) -> nf.Message:
         nf.equals(bytes([proto])),
         nf.load_payload(_NETWORK_HEADER, 16 if destination else 12, len(packed)),
         nf.equals(packed),
-        _extension("match", rule.proto, 0, _ports(rule, destination=destination)),
+        _pack_extension("match", rule.proto, 0, _pack_ports(rule, destination=destination)),
         nf.expression("counter"),
-        _extension("target", rule.target, 2 if destination else 0, _range(rule)),
+        _pack_extension("target", rule.target, 2 if destination else 0, _pack_range(rule)),
         more=nf.nest(5, nf.be32(1, proto), nf.be32(2, 0)),  # the extensions check themselves by it
     )
 
 
-def _ports(rule: Translation, *, destination: bool) -> bytes:
-    """struct xt_tcp and struct xt_udp begin alike: first and last source, then destination."""
+def _pack_ports(rule: Translation, *, destination: bool) -> bytes:
+    """Pack the port ranges with which struct xt_tcp and xt_udp begin: source, then destination."""
     own = (rule.port, rule.port)
     pair = (*_ANY_PORT, *own) if destination else (*own, *_ANY_PORT)
     return struct.pack("=4H", *pair).ljust(12, b"\0")
 
 
-def _range(rule: Translation) -> bytes:
-    """struct nf_nat_range2 for DNAT; SNAT still has nf_nat_ipv4_multi_range_compat."""
+def _pack_range(rule: Translation) -> bytes:
+    """Pack the new address and port: nf_nat_range2 for DNAT, nf_nat_ipv4_multi_range_compat for
+    SNAT.
+    """
     flags = _MAP_PORT | (_MAP_ADDRESS if rule.new_address else 0)
     address = socket.inet_aton(rule.new_address or "0.0.0.0")
     ports = struct.pack(">HH", rule.new_port, rule.new_port)
@@ -79,6 +83,6 @@ def _range(rule: Translation) -> bytes:
     return struct.pack("=II4s4s", 1, flags, address, address) + ports
 
 
-def _extension(kind: str, name: str, revision: int, settings: bytes) -> bytes:
+def _pack_extension(kind: str, name: str, revision: int, settings: bytes) -> bytes:
     padded = settings + bytes(-len(settings) % _ALIGNED)
     return nf.expression(kind, nf.text(1, name), nf.be32(2, revision), attr(3, padded))

@@ -50,7 +50,7 @@ _DEFAULTS = {
 
 @dataclass(frozen=True, slots=True)
 class Buffering:
-    """What waits for a receiver; beyond it lines are dropped, or the container waits."""
+    """The size of a remote driver's queue, and whether a full queue drops lines at once."""
 
     size_bytes: int
     drops: bool
@@ -62,7 +62,7 @@ class UnknownDriver(InvalidArgument):
 
 
 def writes_file(driver: str, options: Mapping[str, str] | None = None) -> bool:
-    """Whether there is a file of our own, which can be read back: the log, or a cache of it."""
+    """Return whether the driver keeps a file that `docker logs` can read: the log, or a cache."""
     if driver in _DEFAULTS:
         return True
     cached = driver in REMOTES and driver != "journald"
@@ -70,12 +70,12 @@ def writes_file(driver: str, options: Mapping[str, str] | None = None) -> bool:
 
 
 def shows_file(driver: str) -> bool:
-    """Whether inspect names the file: a cache is nobody's business."""
+    """Return whether inspect shows the file's path; it hides that of a cache."""
     return driver in _DEFAULTS
 
 
 def check_defaults(driver: str, options: Mapping[str, str]) -> None:
-    """The daemon's own, which containers complete. Raises InvalidArgument."""
+    """Check the daemon's default options, which containers may complete. Raises InvalidArgument."""
     if driver not in DRIVERS:
         raise UnknownDriver(driver)
     for name in sorted(options):
@@ -94,7 +94,7 @@ def check_defaults(driver: str, options: Mapping[str, str]) -> None:
 
 
 def check(driver: str, options: Mapping[str, str]) -> None:
-    """A container's. Raises InvalidArgument."""
+    """Check a container's complete log options. Raises InvalidArgument."""
     check_defaults(driver, options)
     if driver in REMOTES:
         REMOTES[driver].check(options)
@@ -112,11 +112,11 @@ def buffering(options: Mapping[str, str]) -> Buffering:
         raise InvalidArgument(
             "logger: max-buffer-size option is only supported with 'mode=non-blocking'"
         )
-    return Buffering(_size("max-buffer-size", options["max-buffer-size"], unit=1024), drops)
+    return Buffering(_parse_size("max-buffer-size", options["max-buffer-size"], unit=1024), drops)
 
 
 def rotation(driver: str, options: Mapping[str, str]) -> Rotation:
-    """What the options amount to for the file, be it a log or a cache. Raises InvalidArgument."""
+    """Return how the driver's file, log or cache, is rotated. Raises InvalidArgument."""
     if driver not in _DEFAULTS:
         own = {
             name.removeprefix(_CACHE): v for name, v in options.items() if name.startswith(_CACHE)
@@ -126,14 +126,14 @@ def rotation(driver: str, options: Mapping[str, str]) -> Rotation:
     size, files = default.max_size_bytes, default.max_files
     if "max-size" in options:
         unlimited = options["max-size"] == _UNLIMITED
-        size = None if unlimited else _size("max-size", options["max-size"], unit=1000)
+        size = None if unlimited else _parse_size("max-size", options["max-size"], unit=1000)
         files = 1 if driver == DEFAULT else files
     if "max-file" in options:
-        files = _count(options["max-file"])
+        files = _parse_count(options["max-file"])
     useful = size is not None and files > 1
     if "compress" not in options:
         return Rotation(max_size_bytes=size, max_files=files, compress=useful)
-    compress = _flag(options["compress"])
+    compress = _parse_flag(options["compress"])
     if compress and not useful and driver == DEFAULT:
         raise InvalidArgument(
             "compress cannot be true when max-file is less than 2 or max-size is not set"
@@ -141,7 +141,7 @@ def rotation(driver: str, options: Mapping[str, str]) -> Rotation:
     return Rotation(max_size_bytes=size, max_files=files, compress=compress and useful)
 
 
-def _size(name: str, text: str, *, unit: int) -> int:
+def _parse_size(name: str, text: str, *, unit: int) -> int:
     match = _HUMAN_SIZE.fullmatch(text.strip().lower())
     if match is None:
         raise InvalidArgument(f"invalid size: '{text}'")
@@ -151,7 +151,7 @@ def _size(name: str, text: str, *, unit: int) -> int:
     return found
 
 
-def _count(text: str) -> int:
+def _parse_count(text: str) -> int:
     try:
         found = int(text)
     except ValueError as error:
@@ -161,7 +161,7 @@ def _count(text: str) -> int:
     return found
 
 
-def _flag(text: str) -> bool:
+def _parse_flag(text: str) -> bool:
     if text.lower() in {"true", "1", "t"}:
         return True
     if text.lower() in {"false", "0", "f"}:

@@ -1,4 +1,4 @@
-"""Values of options, refused in the words of Go's own parsers, as dockerd passes them on."""
+"""Parse values of log options, and refuse them in the words of Go's parsers, as dockerd does."""
 
 from sampan.errors import InvalidArgument
 from sampan.lib.gobool import BOOLEANS
@@ -6,7 +6,7 @@ from sampan.lib.goduration import parse_duration_ns
 
 
 def read_flag(text: str, prefix: str = "") -> bool:
-    """Empty is False. Raises InvalidArgument that begins with `prefix`."""
+    """Parse a boolean; empty is False. Raises InvalidArgument that begins with `prefix`."""
     if not text:
         return False
     if text not in BOOLEANS:
@@ -15,7 +15,9 @@ def read_flag(text: str, prefix: str = "") -> bool:
 
 
 def read_duration_s(text: str, prefix: str = "") -> float:
-    """Empty is 0. Raises InvalidArgument that begins with `prefix`."""
+    """Parse a duration such as `1m30s`; empty is 0. Raises InvalidArgument that begins with
+    `prefix`.
+    """
     if not text:
         return 0.0
     try:
@@ -25,6 +27,6 @@ def read_duration_s(text: str, prefix: str = "") -> float:
 
 
 def find_int(text: str) -> int | None:
-    """As strconv.Atoi: None for what isn't a number."""
+    """Parse a decimal number as Go's strconv.Atoi does; return None for other text."""
     digits = text[1:] if text[:1] in {"+", "-"} else text
     return int(text) if digits.isascii() and digits.isdecimal() else None

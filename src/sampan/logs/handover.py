@@ -1,4 +1,4 @@
-"""How a follower of a log gets every file of it, however fast the log is rotated.
+"""Hand every file of a log to its followers, however fast the log is rotated.
 
     <log>.follower-<random>/   locked (flock) by the follower for as long as it lives
         <age>                  a rotated file, linked there by the writer before it was renamed
@@ -20,7 +20,9 @@ _TAKE = 16  # files at a time: a follower may be thousands of them behind
 
 
 class Handover:
-    """Make it before the log's files are opened. Without a folder (a full disk) it does less."""
+    """A follower's folder of rotated files. Make it before opening the log; on a full disk it may
+    miss files.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -49,13 +51,15 @@ class Handover:
             self._folder = None
             os.close(self._lock)
 
-    def after(self, last: Segment) -> list[Segment]:
-        """The files that follow `last`, oldest first; empty while nothing does."""
+    def open_following(self, last: Segment) -> list[Segment]:
+        """Open and return the files that follow `last`, oldest first; none while `last` is
+        current.
+        """
         if last.is_file(self._path):
             return []
         # what was rotated between `last` and the file that is current now has been linked by now
         current = _open(self._path)
-        waiting = self._waiting()
+        waiting = self._list_waiting()
         found: list[Segment] = []
         while waiting and not found:
             found = self._take(waiting[:_TAKE], last)
@@ -70,7 +74,7 @@ class Handover:
 
     @staticmethod
     def _take(names: list[Path], last: Segment) -> list[Segment]:
-        """Those of them that come after `last`, opened; none of the names stays."""
+        """Open the files that come after `last`, and unlink all `names`."""
         found: list[Segment] = []
         for name in names:
             segment = _open(name)
@@ -83,7 +87,7 @@ class Handover:
                 return found[index + 1 :]
         return found
 
-    def _waiting(self) -> list[Path]:
+    def _list_waiting(self) -> list[Path]:
         if self._folder is None:
             return []
         try:

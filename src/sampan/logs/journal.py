@@ -48,12 +48,12 @@ class JournalFailed(Unavailable):
 
 
 def parse_entry(line: bytes) -> tuple[Record, str] | None:
-    """The record and its cursor; None for what is no entry of a container."""
+    """Return the record and the cursor of a line of journalctl; None if the line is no entry."""
     try:
         # Any: journalctl's values are of the shapes that the module's docstring names
         fields: dict[str, Any] = msgspec.json.decode(line)
         time_ns = int(fields["__REALTIME_TIMESTAMP"]) * 1000
-        text = _value(fields["MESSAGE"])
+        text = _decode_value(fields["MESSAGE"])
         cursor = str(fields["__CURSOR"])
     except (msgspec.DecodeError, KeyError, TypeError, ValueError):
         return None
@@ -61,15 +61,15 @@ def parse_entry(line: bytes) -> tuple[Record, str] | None:
         text += b"\n"
     stream = "stderr" if fields.get("PRIORITY") == _STDERR_PRIORITY else "stdout"
     attrs = {
-        name: _value(value).decode(errors="replace")
+        name: _decode_value(value).decode(errors="replace")
         for name, value in fields.items()
         if not name.startswith("_") and name not in _OWN
     }
     return Record.make(stream, time_ns, text, attrs or None), cursor
 
 
-def _value(value: object) -> bytes:
-    """A field that came several times counts with its first value. Raises TypeError."""
+def _decode_value(value: object) -> bytes:
+    """Return a field's bytes; of a repeated field the first value. Raises TypeError."""
     if isinstance(value, str):
         return value.encode()
     if value is None:  # longer than journalctl shows, which --all forbids
@@ -77,22 +77,24 @@ def _value(value: object) -> bytes:
     if isinstance(value, list):
         if all(isinstance(one, int) for one in value):
             return bytes(value)
-        return _value(value[0])
+        return _decode_value(value[0])
     raise TypeError(type(value))
 
 
-def _seconds(time_ns: int) -> str:
+def _format_seconds(time_ns: int) -> str:
     return f"{time_ns // 1_000_000_000}.{time_ns % 1_000_000_000 // 1000:06d}"
 
 
 class Journal:
-    """`program`: journalctl, with options that say which journal (tests)."""
+    """A reader of the systemd journal. `program` is journalctl, with options that choose a
+    journal.
+    """
 
     def __init__(self, program: Sequence[str] = ("journalctl",)) -> None:
         self._program = tuple(program)
 
     def check(self) -> None:
-        """Raises NoJournal."""
+        """Raise NoJournal unless journalctl is installed."""
         if shutil.which(self._program[0]) is None:
             raise NoJournal
 
@@ -105,17 +107,19 @@ class Journal:
         until_ns: int = 0,
         stop: "asyncio.Future[Any] | None" = None,
     ) -> AsyncGenerator[list[Record], None]:
-        """Batches, oldest first. Raises JournalFailed."""
+        """Yield the container's records in batches, oldest first; with `stop`, follow until it is
+        done. Raises JournalFailed.
+        """
         last = [f"--lines={tail}"] if tail is not None and tail >= 0 else []
-        since = [f"--since=@{_seconds(since_ns)}"] if since_ns else []
+        since = [f"--since=@{_format_seconds(since_ns)}"] if since_ns else []
         if stop is None:
-            until = [f"--until=@{_seconds(until_ns)}"] if until_ns else []
-            async for batch, _ in self._entries(container_id, [*last, *since, *until]):
+            until = [f"--until=@{_format_seconds(until_ns)}"] if until_ns else []
+            async for batch, _ in self._read_entries(container_id, [*last, *since, *until]):
                 yield batch
             return
         cursor = ""
         following = [*(last or ["--no-tail"]), *since, "--follow"]
-        async for batch, last_cursor in self._entries(container_id, following, stop):
+        async for batch, last_cursor in self._read_entries(container_id, following, stop):
             cursor = last_cursor
             wanted = [one for one in batch if not until_ns or one.time_ns <= until_ns]
             yield wanted
@@ -123,11 +127,11 @@ class Journal:
                 return
         await self._sync()
         rest = [f"--after-cursor={cursor}"] if cursor else [*last, *since]
-        async for batch, _ in self._entries(container_id, rest):
+        async for batch, _ in self._read_entries(container_id, rest):
             yield batch
 
     async def _sync(self) -> None:
-        """What was sent is in the files afterwards. Without the journal's daemon it is anyway."""
+        """Ask journald to write all entries that it has received to its files."""
         process = await asyncio.create_subprocess_exec(
             *(*self._program, "--sync"), stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL
         )
@@ -137,13 +141,15 @@ class Journal:
         except TimeoutError:
             await _end(process)
 
-    async def _entries(
+    async def _read_entries(
         self,
         container_id: str,
         options: Sequence[str],
         stop: "asyncio.Future[Any] | None" = None,
     ) -> AsyncIterator[tuple[list[Record], str]]:
-        """Batches with the last cursor of each, until the program ends or `stop` is done."""
+        """Run journalctl and yield batches with their last cursor, until it ends or `stop` is
+        done.
+        """
         process = await asyncio.create_subprocess_exec(
             *(*self._program, "--quiet", "--no-pager", "--all", "--output=json"),
             *(*options, f"{_ID_FIELD}={container_id}"),
@@ -153,7 +159,7 @@ class Journal:
             limit=_LINE_BYTES,
         )
         try:
-            async for lines in _batches(process, stop):
+            async for lines in _read_batches(process, stop):
                 found = [entry for entry in map(parse_entry, lines) if entry is not None]
                 if found:
                     yield [record for record, _ in found], found[-1][1]
@@ -165,10 +171,10 @@ class Journal:
             await _end(process)
 
 
-async def _batches(
+async def _read_batches(
     process: Process, stop: "asyncio.Future[Any] | None"
 ) -> AsyncIterator[list[bytes]]:
-    """Lines as they come, many at once while there are many."""
+    """Yield the process's lines as they come, many at once while there are many."""
     assert process.stdout is not None
     lines: list[bytes] = []
     reading = asyncio.ensure_future(process.stdout.readline())

@@ -30,12 +30,12 @@ def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, An
         "IMAGE_NAME": facts.image_name,
         "SYSLOG_IDENTIFIER": tag,
     }
-    extra = {_field_name(name): text for name, text in tags.chosen(options, facts).items()}
+    extra = {_spell_field_name(name): text for name, text in tags.chosen(options, facts).items()}
     fields = own | {name: text for name, text in extra.items() if name}
     return {"network": "unixgram", "paths": [JOURNAL_SOCKET], "fields": fields}
 
 
-def _field_name(name: str) -> str:
+def _spell_field_name(name: str) -> str:
     """Spell a name as the journal wants it: capital letters, digits and inner underscores."""
     return re.sub(r"[^A-Z0-9]", "_", name.upper()).lstrip("_")
 

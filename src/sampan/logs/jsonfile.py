@@ -33,23 +33,23 @@ class Record(msgspec.Struct, frozen=True):
 
     @property
     def line(self) -> bytes:
-        """Ends with a newline unless the text was cut or ended there."""
+        """The text as bytes. It ends with a newline unless the line was cut or the output ended."""
         return self.log.encode(errors="surrogateescape")
 
     @property
     def time_ns(self) -> int:
-        """0 if it isn't a time."""
+        """The time in nanoseconds since 1970; 0 if it can't be parsed."""
         text = self.time
         try:
             if text[-1:] == "Z" and text[19:20] == ".":
-                return _second_ns(text[:19]) + int(text[20:-1].ljust(9, "0"))
+                return _parse_second_ns(text[:19]) + int(text[20:-1].ljust(9, "0"))
             return parse_ns(text)
         except ValueError:
             return 0
 
     @property
     def fixed_time(self) -> str:
-        """With all nine digits of the fraction."""
+        """The time in RFC 3339 with all nine digits of the fraction."""
         text = self.time
         if text[-1:] == "Z" and text[19:20] == "." and len(text) <= 30:
             return text[:-1].ljust(29, "0") + "Z"
@@ -57,7 +57,7 @@ class Record(msgspec.Struct, frozen=True):
 
     @property
     def goes_on(self) -> bool:
-        """The rest of the line is in the stream's next record."""
+        """True if the line continues in the stream's next record."""
         return (
             len(self.log) > PIECE_BYTES // 4 - 4  # characters of up to four bytes
             and self.log[-1] != "\n"
@@ -66,12 +66,12 @@ class Record(msgspec.Struct, frozen=True):
 
 
 @lru_cache(maxsize=16)
-def _second_ns(text: str) -> int:
+def _parse_second_ns(text: str) -> int:
     return parse_ns(text) // NANOS * NANOS
 
 
 class Parser:
-    """Lines to records. What isn't a record is left out."""
+    """A parser of the log's lines that skips damaged ones."""
 
     def __init__(self) -> None:
         self._one = msgspec.json.Decoder(Record)
@@ -91,7 +91,7 @@ class Parser:
 
 
 def highest_number(path: Path) -> int:
-    """Of the log's predecessors that exist now; 0 if there are none."""
+    """Return the highest number among the log's rotated files; 0 if there are none."""
     prefix = f"{path.name}."
     found = 0
     try:

@@ -29,18 +29,18 @@ class _Selection:
     stdout: bool
     stderr: bool
 
-    def takes(self, record: Record) -> bool:
+    def is_wanted(self, record: Record) -> bool:
         if self.since_ns and record.time_ns < self.since_ns:
             return False
         return self.stdout if record.stream == "stdout" else self.stderr
 
     def select(self, records: list[Record]) -> tuple[list[Record], bool]:
-        """Those that are wanted, and whether no later one can be."""
+        """Return the wanted records, and whether `until_ns` has been passed."""
         if self.stdout and self.stderr and not self.since_ns and not self.until_ns:
             return records, False
         wanted: list[Record] = []
         for record in records:
-            if self.takes(record):
+            if self.is_wanted(record):
                 if self.is_over(record):
                     return wanted, True
                 wanted.append(record)
@@ -59,13 +59,13 @@ def read(
     stdout: bool = True,
     stderr: bool = True,
 ) -> Iterator[list[Record]]:
-    """Batches of what is in the log now, oldest first. `tail` None means all."""
+    """Yield batches of the records that are in the log now, oldest first. `tail` None means all."""
     selection = _Selection(since_ns, until_ns, stdout, stderr)
     segments = open_segments(path)
     parser = Parser()
     try:
-        for segment, skip in _start(segments, tail, since_ns):
-            for lines in _without_first(segment.lines(), skip):
+        for segment, skip in _plan_start(segments, tail, since_ns):
+            for lines in _skip_lines(segment.lines(), skip):
                 records, over = selection.select(parser.parse_all(lines))
                 if records:
                     yield records
@@ -75,10 +75,12 @@ def read(
         close_all(segments)
 
 
-def _start(segments: list[Segment], tail: int | None, since_ns: int) -> list[tuple[Segment, int]]:
-    """Which files to read and how many lines of each to leave out."""
+def _plan_start(
+    segments: list[Segment], tail: int | None, since_ns: int
+) -> list[tuple[Segment, int]]:
+    """Return the files to read, each with the number of lines to skip; may move their offsets."""
     if tail is None or tail < 0:
-        return [(segment, 0) for segment in _since(segments, since_ns)]
+        return [(segment, 0) for segment in _seek_since(segments, since_ns)]
     chosen: list[tuple[Segment, int]] = []
     wanted = tail
     for segment in reversed(segments):
@@ -94,8 +96,8 @@ def _start(segments: list[Segment], tail: int | None, since_ns: int) -> list[tup
     return chosen[::-1]
 
 
-def _since(segments: list[Segment], since_ns: int) -> list[Segment]:
-    """Without files that end before `since_ns`; the first one that's left is begun near it."""
+def _seek_since(segments: list[Segment], since_ns: int) -> list[Segment]:
+    """Drop the files that end before `since_ns`, and seek near that time in the first one left."""
     if not since_ns:
         return segments
     for index in range(len(segments) - 1, -1, -1):
@@ -107,8 +109,8 @@ def _since(segments: list[Segment], since_ns: int) -> list[Segment]:
     return segments
 
 
-def _without_first(batches: Iterator[list[bytes]], skip: int) -> Iterator[list[bytes]]:
-    for batch in batches:
+def _skip_lines(read_batches: Iterator[list[bytes]], skip: int) -> Iterator[list[bytes]]:
+    for batch in read_batches:
         if skip >= len(batch):
             skip -= len(batch)
             continue
@@ -126,14 +128,14 @@ async def follow(
     stderr: bool = True,
     stop: "asyncio.Future[Any]",
 ) -> AsyncIterator[list[Record]]:
-    """Like `read`, then what is written later, until `stop` is done and all is read."""
+    """Yield batches of stored records, then of new ones, until `stop` is done and all is read."""
     selection = _Selection(since_ns, until_ns, stdout, stderr)
     follower = _Follower(path, tail, since_ns)
     try:
         with _watch(path.parent) as watch:
             while True:
                 ended = stop.done()  # before reading: what comes later isn't missed
-                async for batch in follower.batches():
+                async for batch in follower.read_batches():
                     records, over = selection.select(batch)
                     if records:
                         yield records
@@ -154,7 +156,7 @@ def _watch(folder: Path) -> contextlib.AbstractContextManager[FolderWatch | None
 
 
 async def _wait(watch: FolderWatch | None, stop: "asyncio.Future[Any]") -> None:
-    """Until the folder changed, `stop` is done, or it's time to look anyway."""
+    """Wait until the folder changes, `stop` is done, or the polling interval is over."""
     waits: set[asyncio.Future[Any]] = {stop}
     changed = asyncio.ensure_future(watch.changed()) if watch else None
     if changed is not None:
@@ -178,11 +180,11 @@ class _Follower:
         self._parser = Parser()
         self._handover = Handover(path)
         self._segments = open_segments(path)
-        self._skips = dict(_start(self._segments, tail, since_ns))
+        self._skips = dict(_plan_start(self._segments, tail, since_ns))
         self._drop_unwanted()
 
     def _drop_unwanted(self) -> None:
-        """Some of the older files may not be read, and of the last one maybe only what comes."""
+        """Close the files that aren't to be read; if that includes the newest, seek to its end."""
         if self._segments and self._segments[-1] not in self._skips:
             self._segments[-1].seek_tail(0)
         keep = [s for s in self._segments if s in self._skips or s is self._segments[-1]]
@@ -193,8 +195,8 @@ class _Follower:
         close_all(self._segments)
         self._handover.close()
 
-    async def batches(self) -> AsyncIterator[list[Record]]:
-        """Everything that can be read now."""
+    async def read_batches(self) -> AsyncIterator[list[Record]]:
+        """Yield all records that can be read now, moving on through rotated files."""
         if not self._segments:
             self._segments = open_segments(self._path)
         while self._segments:
@@ -203,8 +205,8 @@ class _Follower:
                 current.offset = 0
             # asked before reading: once there's a younger file, nothing is added to this one
             if len(self._segments) == 1:
-                self._segments += self._handover.after(current)
-            for lines in _without_first(current.lines(), self._skips.pop(current, 0)):
+                self._segments += self._handover.open_following(current)
+            for lines in _skip_lines(current.lines(), self._skips.pop(current, 0)):
                 yield self._parser.parse_all(lines)
                 await asyncio.sleep(0)
             if len(self._segments) == 1:

@@ -48,23 +48,23 @@ class Segment:
         return self.identity == (facts.st_dev, facts.st_ino)
 
     def is_same_text(self, other: "Segment") -> bool:
-        """Also when one is the compressed form of the other: as long, and it begins the same."""
+        """Return whether both are the same file, or one is the compressed form of the other."""
         return self.identity == other.identity or (
             self.compressed != other.compressed
             and self.text_bytes == other.text_bytes
-            and self.head() == other.head() != b""
+            and self.read_head() == other.read_head() != b""
         )
 
     @property
     def text_bytes(self) -> int:
-        """Length of the plain text, modulo 2^32 (the last field of gzip, RFC 1952)."""
+        """The length of the plain text, modulo 2^32 (the last field of gzip, RFC 1952)."""
         size = self.size_bytes
         if not self.compressed:
             return size % (1 << 32)
         return int.from_bytes(os.pread(self._fd, 4, max(0, size - 4)), "little")
 
-    def head(self) -> bytes:
-        """The first bytes of the text, the same before and after compression."""
+    def read_head(self) -> bytes:
+        """Return the first bytes of the text, the same before and after compression."""
         raw = os.pread(self._fd, _HEAD_BYTES * 2, 0)
         if not self.compressed:
             return raw[:_HEAD_BYTES]
@@ -74,26 +74,26 @@ class Segment:
             return b""
 
     def lines(self) -> Iterator[list[bytes]]:
-        """Batches of whole lines (without newline); a last part without newline stays unread."""
+        """Yield batches of whole lines without newlines; an unfinished last line stays unread."""
         rest = b""
-        for block in self._blocks():
+        for block in self._read_blocks():
             *whole, rest = (rest + block).split(b"\n")
             if whole:
                 if not self.compressed:
                     self.offset += sum(map(len, whole)) + len(whole)
                 yield whole
 
-    def _blocks(self) -> Iterator[bytes]:
+    def _read_blocks(self) -> Iterator[bytes]:
         if self.compressed:
-            yield from self._unpacked()
+            yield from self._decompress()
             return
         position = self.offset
         while block := os.pread(self._fd, _READ_BYTES, position):
             position += len(block)
             yield block
 
-    def _unpacked(self) -> Iterator[bytes]:
-        """A damaged end is left out."""
+    def _decompress(self) -> Iterator[bytes]:
+        """Yield the decompressed text in blocks, without a damaged end."""
         unpacker = zlib.decompressobj(_GZIP_WINDOW)
         position = 0
         try:
@@ -115,7 +115,7 @@ class Segment:
         A long line has several records: only the last one counts.
         """
         found, end = 0, -1
-        for newline in self._newlines_backwards():
+        for newline in self._scan_newlines():
             if count == 0:
                 self.offset = newline + 1
                 return 0
@@ -128,8 +128,8 @@ class Segment:
         self.offset = 0
         return found
 
-    def _newlines_backwards(self) -> Iterator[int]:
-        """Where they are, and -1 for the beginning of the file."""
+    def _scan_newlines(self) -> Iterator[int]:
+        """Yield the offsets of newlines from the end, and last -1 for the file's beginning."""
         position = self.size_bytes
         while position > 0:
             start = max(0, position - BLOCK_BYTES)
@@ -141,29 +141,29 @@ class Segment:
         yield -1
 
     def _is_piece(self, start: int, end: int) -> bool:
-        """Whether the record there is followed by the rest of its line."""
+        """Return whether the record between these offsets is a piece of a line that goes on."""
         if end - start < PIECE_BYTES:
             return False
         record = Parser().parse(os.pread(self._fd, end - start, start))
         return record is not None and record.goes_on
 
     def first_time_ns(self) -> int | None:
-        """Of the first record; None when it can't be told from the first bytes."""
-        record = Parser().parse(self.head_line())
+        """Return the time of the first record; None if the first bytes don't hold a record."""
+        record = Parser().parse(self._read_first_line())
         return None if record is None else record.time_ns
 
-    def head_line(self) -> bytes:
-        for batch in self.lines() if self.compressed else self._head_lines():
+    def _read_first_line(self) -> bytes:
+        for batch in self.lines() if self.compressed else self._read_first_lines():
             return batch[0]
         return b""
 
-    def _head_lines(self) -> Iterator[list[bytes]]:
+    def _read_first_lines(self) -> Iterator[list[bytes]]:
         whole = os.pread(self._fd, BLOCK_BYTES, 0).split(b"\n")[:-1]
         if whole:
             yield whole
 
     def seek_time(self, since_ns: int) -> None:
-        """Go to where no record before it is of `since_ns` or later (times only grow), or so."""
+        """Move `offset` to shortly before the first record of `since_ns` or later, by bisection."""
         low, high = 0, self.size_bytes
         parser = Parser()
         while high - low > BLOCK_BYTES:
@@ -182,7 +182,7 @@ class Segment:
 
 
 def open_segments(path: Path) -> list[Segment]:
-    """All files of the log, oldest first; the caller closes them.
+    """Open all files of the log and return them oldest first; the caller closes them.
 
     They are opened from the youngest on. Rotation moves files the same way, so it may show one
     twice, which is seen, but can't hide one that isn't deleted.
@@ -204,7 +204,7 @@ def open_segments(path: Path) -> list[Segment]:
 
 
 def _open(path: Path) -> Segment | None:
-    """In either form. The compressed one is there before the plain one is removed."""
+    """Open the plain or the compressed file; the latter exists before the former is removed."""
     for name in (path, path.with_name(f"{path.name}.gz")):
         try:
             return Segment(name)

@@ -1,4 +1,4 @@
-"""What records carry besides their text: a tag made from a template, chosen labels and variables.
+"""Attributes of log records: a tag made from a template, and chosen labels and variables.
 
 A tag is a Go template over dockerd's facts of a container (`Facts.fields`), with the maps
 `.ContainerLabels` and `.ContainerEnv`.
@@ -18,7 +18,7 @@ DEFAULT_TAG = "{{.ID}}"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
-    """What templates may name. `image_id` is with its algorithm (`sha256:...`)."""
+    """The facts of a container that tag templates may name. `image_id` begins with `sha256:`."""
 
     id: str
     name: str
@@ -75,7 +75,7 @@ class BadTag(InvalidArgument):
 
 
 def render(template: str, facts: Facts) -> str:
-    """The tag. Raises InvalidArgument."""
+    """Render a tag's template for a container. Raises InvalidArgument."""
     fields = facts.fields() | {"ContainerLabels": facts.labels, "ContainerEnv": facts.env}
     try:
         return Template(template, name="log-tag").render(GoStruct(fields))
@@ -84,12 +84,12 @@ def render(template: str, facts: Facts) -> str:
 
 
 def render_tag(options: Mapping[str, str], facts: Facts) -> str:
-    """Of a remote driver, which always has one."""
+    """Render the option `tag`, by default the short container id, for a remote driver."""
     return render(options.get("tag") or DEFAULT_TAG, facts)
 
 
 def pattern(text: str) -> re.Pattern[str]:
-    """A regular expression of an option. Raises InvalidArgument."""
+    """Compile an option's regular expression. Raises InvalidArgument."""
     try:
         return re.compile(text)
     except re.error as error:
@@ -97,7 +97,7 @@ def pattern(text: str) -> re.Pattern[str]:
 
 
 def chosen(options: Mapping[str, str], facts: Facts) -> dict[str, str]:
-    """The labels and variables that `labels`, `env` and their `-regex` forms name."""
+    """Return the labels and variables that `labels`, `env` and their `-regex` forms name."""
     found: dict[str, str] = {}
     for names, source in ((options.get("labels"), facts.labels), (options.get("env"), facts.env)):
         for name in (names or "").split(","):
@@ -114,7 +114,7 @@ def chosen(options: Mapping[str, str], facts: Facts) -> dict[str, str]:
 
 
 def attributes(options: Mapping[str, str], facts: Facts) -> dict[str, str]:
-    """The `attrs` of a json-file record: what was chosen, and a tag if one was asked for."""
+    """Return the `attrs` of json-file records: chosen labels and variables, and the tag if set."""
     found = chosen(options, facts)
     if tag := options.get("tag"):
         found["tag"] = render(tag, facts)

@@ -47,7 +47,7 @@ class Addresses:
         return f"{pools[0].allocate(owner)}/{pools[0].subnet.prefixlen}"
 
     def counts(self, network_id: str) -> dict[str, tuple[int, int]]:
-        """By subnet: addresses in use, and free ones."""
+        """Return the numbers of used and of free addresses, by subnet."""
         return {str(pool.subnet): pool.counts() for pool in self._pools.get(network_id, [])}
 
     def release(self, network_id: str, *addresses: str, owner: str = "") -> None:

@@ -91,7 +91,9 @@ class Controller:
         self._sandboxes: dict[str, Sandbox] = {}
 
     def view(self, container_id: str) -> View:
-        """What the container's resolver sees now. May be called from any thread."""
+        """Return the networks and names that the container's resolver sees. May be called from any
+        thread.
+        """
         found = self._sandboxes.get(container_id)
         return found.view if found else View()
 
@@ -112,7 +114,7 @@ class Controller:
         return network
 
     def remove_unused(self, identifiers: Iterable[str]) -> list[Network]:
-        """Those of these networks in which no container was: they are gone."""
+        """Remove those of the networks that have no container, and return them."""
         known = [found for one in identifiers if (found := self._table.find(one))]
         free = [one for one in known if not one.predefined and not self.containers_on(one.id)]
         return self._provisioner.remove_many(free)
@@ -164,7 +166,8 @@ class Controller:
         *,
         is_noted: bool = False,
     ) -> Endpoint:
-        """With `is_noted` a killed daemon's successor undoes it, until it's settled.
+        """Connect the container to a network. With `is_noted`, the next daemon undoes that unless
+        `settle` was called.
 
         Raises NoPlace for an overlay without an address: which are free only the swarm knows.
         """
@@ -210,9 +213,9 @@ class Controller:
         return endpoint
 
     def _ensure_outlet(self, container_id: str, found: Sandbox) -> None:
-        """An outlet for a sandbox that needs one, none for one that doesn't (see `outlets`)."""
+        """Connect the sandbox to docker_gwbridge or disconnect it, as its overlay networks need."""
         present = list(found.endpoints.values())
-        outlet, wanted = self._outlets.find(present), self._outlets.wanted(present)
+        outlet, wanted = self._outlets.find(present), self._outlets.is_needed(present)
         if wanted and endpoints.gateway_endpoint(present) is None:
             outlet = self._outlets.attach(container_id, found.path, present)
             self._enter(container_id, found, outlet)
@@ -225,24 +228,30 @@ class Controller:
         self._refresh_view(found)
 
     def _enter(self, container_id: str, found: Sandbox, endpoint: Endpoint) -> None:
-        """The endpoint is there: names, ports and what the container sees follow."""
+        """Record an attached endpoint, register its names, and lead published ports to it if they
+        had no target.
+        """
         found.endpoints[endpoint.network_id] = endpoint
         if endpoint.dns_names:
             self._names.add(endpoint)
         self._refresh_view(found)
         if self._publisher.has_ports(container_id):
-            led, wanted = self._publisher.target(container_id), self._ports_target(found)
+            led, wanted = self._publisher.target(container_id), self._choose_ports_target(found)
             target = Target(led.ipv4 or wanted.ipv4, led.ipv6 or wanted.ipv6)
             self._publisher.redirect(container_id, target)
 
     def announce_leave(self, container_id: str, network_id: str) -> None:
-        """If its record forgets the endpoint, and then we die, it's taken out all the same."""
+        """Note on disk that the endpoint is leaving, so that the next daemon finishes that if we
+        die.
+        """
         found = self._sandboxes.get(container_id)
         if found is not None and network_id in found.endpoints:
             self._unsettled.note(container_id, found.endpoints[network_id])
 
     def settle(self, container_id: str) -> None:
-        """The container's record has the endpoints that are there."""
+        """Remove the note of a joining or leaving endpoint, once the container's record is up to
+        date.
+        """
         self._unsettled.settle(container_id)
 
     def leave(self, container_id: str, network_id: str) -> Endpoint:
@@ -263,12 +272,14 @@ class Controller:
         self._forget(found, endpoint)
         led = set(self._publisher.target(container_id)) - {""}
         if led & {endpoint.ipv4, endpoint.ipv6}:
-            self._publisher.redirect(container_id, self._ports_target(found))
+            self._publisher.redirect(container_id, self._choose_ports_target(found))
         self._attachments.detach(found.path, endpoint)
-        self._attachments.lead(found.path, before, found.endpoints.values())
+        self._attachments.repair_routes(found.path, before, found.endpoints.values())
 
-    def _ports_target(self, found: Sandbox) -> Target:
-        """Where published ports lead: into the networks that lead outside, if they are bridges."""
+    def _choose_ports_target(self, found: Sandbox) -> Target:
+        """Return the container's addresses for published ports: those on bridges with its default
+        routes.
+        """
         ways = endpoints.ways_out(found.endpoints.values())
         four, six = (way if way and way.host_interface else None for way in map(ways.get, (4, 6)))
         return Target(four.ipv4 if four else "", six.ipv6 if six else "")
@@ -281,10 +292,12 @@ class Controller:
             for name, alias in end.links
         }
         outward = endpoints.gateway_endpoint(found.endpoints.values()) is not None
-        found.view = View(networks, links, outward, self._hosts(found))
+        found.view = View(networks, links, outward, self._list_host_names(found))
 
-    def _hosts(self, found: Sandbox) -> dict[str, tuple[str, ...]]:
-        """The host, by its names, at the addresses that it has in the container's first bridge."""
+    def _list_host_names(self, found: Sandbox) -> dict[str, tuple[str, ...]]:
+        """Return the host's addresses in the container's first bridge network, under each name of
+        the host.
+        """
         for endpoint in found.endpoints.values():
             network = self._table.get(endpoint.network_id)
             if network.driver == BRIDGE:
@@ -293,7 +306,7 @@ class Controller:
         return {}
 
     def rename(self, container_id: str, name: str) -> None:
-        """Names follow a renamed container."""
+        """Change the container's name in all its endpoints and in name resolution."""
         found = self._sandboxes.get(container_id)
         if found is None:
             return
@@ -311,7 +324,7 @@ class Controller:
         self, container_id: str, endpoint: Endpoint, requests: Sequence[PortRequest]
     ) -> tuple[PublishedPort, ...]:
         found = self._sandboxes[container_id]
-        target = self._ports_target(found)
+        target = self._choose_ports_target(found)
         if not any(target):
             return ()
         outward = endpoints.gateway_endpoint(found.endpoints.values()) or endpoint
@@ -320,7 +333,7 @@ class Controller:
         return self._publisher.publish(container_id, target, requests, host_ip)
 
     def interface_at(self, index: int) -> str:
-        """The name of the host's interface with this index; "" if it is gone."""
+        """Return the name of the host's interface with this index; "" if it is gone."""
         return self._attachments.interface_at(index)
 
     # --- after a restart ---------------------------------------------------------------------
@@ -344,12 +357,16 @@ class Controller:
                 if network.driver == OVERLAY:
                     self._vips.take_up(container_id, path, network.id)
         undone = self._undo_unsettled(container_id, found)
-        if (undone and undone.driver == OVERLAY) or self._outlets.wanted(found.endpoints.values()):
+        if (undone and undone.driver == OVERLAY) or self._outlets.is_needed(
+            found.endpoints.values()
+        ):
             self._restore_outlet(container_id, found)
-        self._publisher.restore(container_id, self._ports_target(found), ports)
+        self._publisher.restore(container_id, self._choose_ports_target(found), ports)
 
     def _undo_unsettled(self, container_id: str, found: Sandbox) -> Endpoint | None:
-        """An endpoint that isn't in the container's record, though its interface may be there."""
+        """Remove and return an endpoint that a killed daemon noted but the container's record
+        lacks.
+        """
         endpoint = self._unsettled.find(container_id)
         present = list(found.endpoints.values())
         if endpoint is None or any(
@@ -367,7 +384,7 @@ class Controller:
         self._ensure_outlet(container_id, found)
 
     def drop_strays(self) -> None:
-        """Sandboxes that no restored container has: their containers ended without us."""
+        """Remove the namespaces of containers that ended while no daemon ran."""
         self._unsettled.settle_all()
         for path in self._settings.netns_root.iterdir():
             if path.name not in self._sandboxes:

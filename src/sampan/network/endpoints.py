@@ -29,14 +29,16 @@ Route = tuple[str, str]  # interface, gateway
 
 
 def rename(endpoint: Endpoint, container_name: str) -> Endpoint:
-    """Of a container that is called so now."""
+    """Return the endpoint with the container's new name, also among its DNS names."""
     old = endpoint.container_name
     names = tuple(container_name if known == old else known for known in endpoint.dns_names)
     return replace(endpoint, dns_names=names, container_name=container_name)
 
 
 def check_request(network: Network, request: EndpointRequest) -> None:
-    """Raises InvalidArgument, in Docker's words, for what `network` can't give."""
+    """Raise InvalidArgument, in Docker's words, for addresses or options that the network can't
+    give.
+    """
     if network.config_only:
         raise Denied("cannot create endpoint on configuration-only network")
     reasons = []
@@ -75,7 +77,7 @@ def _check_address(network: Network, text: str) -> list[str]:
     if not network.user_defined:
         return ["user-specified IP address is supported on user-defined networks only"]
     # an IPv6 subnet without IPv6 is kept and shown, and so is an address in it
-    if not _contains(network.pools, address):
+    if not _has_address(network.pools, address):
         return [f"no configured subnet contains IP address {text}"]
     return []
 
@@ -87,14 +89,14 @@ def _is_link_local(text: str) -> bool:
         return False
 
 
-def _contains(pools: Iterable[Pool], address: IPv4Address | IPv6Address) -> bool:
+def _has_address(pools: Iterable[Pool], address: IPv4Address | IPv6Address) -> bool:
     return any(address in ip_network(pool.subnet) for pool in pools)
 
 
 def dns_names(
     network: Network, container_id: str, container_name: str, aliases: Iterable[str], hostname: str
 ) -> tuple[str, ...]:
-    """Everything that resolves to the container in `network`; nothing on the default bridge."""
+    """Return all names that resolve to the container in `network`; none on the default bridge."""
     if not network.user_defined:
         return ()
     return all_names(container_id, container_name, aliases, hostname)
@@ -110,7 +112,7 @@ def all_names(
 def interface_name(
     endpoints: Iterable[Endpoint], network: Network, request: EndpointRequest
 ) -> str:
-    """The one asked for, or the lowest free of eth0, eth1, ..."""
+    """Return the requested interface name, or the lowest free one of eth0, eth1, ..."""
     asked = request.driver_opts.get(OPTION_IFNAME)
     if asked:
         return asked
@@ -123,44 +125,47 @@ def interface_name(
 
 
 def gateway_endpoint(endpoints: Iterable[Endpoint]) -> Endpoint | None:
-    """The best way outside, if there is one."""
+    """Return the best endpoint that leads outside, if there is one."""
     return next(iter(_rank(endpoints)), None)
 
 
 def ways_out(endpoints: Iterable[Endpoint]) -> dict[int, Endpoint]:
-    """By IP version, who has the default route: each version goes its own best way."""
+    """Return the endpoint that has the default route, by IP version."""
     ranked = _rank(endpoints)
     return {
-        version: next(one for one in ranked if _gateway(one, version))
+        version: next(one for one in ranked if _get_gateway(one, version))
         for version in (4, 6)
-        if any(_gateway(one, version) for one in ranked)
+        if any(_get_gateway(one, version) for one in ranked)
     }
 
 
 def default_routes(endpoints: Iterable[Endpoint]) -> dict[int, Route]:
-    """By IP version."""
+    """Return interface and gateway of the default route, by IP version."""
     return {
-        version: (endpoint.interface, _gateway(endpoint, version))
+        version: (endpoint.interface, _get_gateway(endpoint, version))
         for version, endpoint in ways_out(endpoints).items()
     }
 
 
 def _rank(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
-    """Those that lead outside, the best first, as dockerd has it: highest priority, then both
-    versions of IP before one, then by name.
+    """Return the endpoints that lead outside in dockerd's order: highest priority, then dual-stack,
+    then by name.
 
     One that knows no gateway comes last: names of the world outside resolve, packets don't leave.
     """
     ways = [
         (-one.gw_priority, one.outside, -len(versions), one.network_name, number, one)
         for number, one in enumerate(endpoints)
-        if (versions := [version for version in (4, 6) if _gateway(one, version)]) or one.outside
+        if (versions := [version for version in (4, 6) if _get_gateway(one, version)])
+        or one.outside
     ]
     return [way[-1] for way in sorted(ways)]
 
 
-def _gateway(endpoint: Endpoint, version: int) -> str:
-    """The unspecified address where the way out needs none; "" if the endpoint doesn't lead out."""
+def _get_gateway(endpoint: Endpoint, version: int) -> str:
+    """Return the endpoint's gateway: the unspecified address if it needs none, "" if it doesn't
+    lead outside.
+    """
     if version == 4:
         return "0.0.0.0" if endpoint.direct and endpoint.ipv4 else endpoint.gateway
     return "::" if endpoint.direct and endpoint.ipv6 else endpoint.gateway6

@@ -1,4 +1,4 @@
-"""Which addresses and subnets are free: pure bookkeeping, no system calls.
+"""Allocate addresses and subnets: pure bookkeeping, no system calls.
 
 An `AddressPool` hands out the lowest free address, as Docker does, with two differences. A
 container gets back the address that it had last, if nobody has it by now: other programs look a
@@ -53,7 +53,7 @@ class AddressPool:
     ) -> None:
         self.subnet = subnet
         self._clock = clock
-        self._never = _unusable(subnet)
+        self._never = _list_reserved(subnet)
         chosen = ip_range or subnet
         self._range = range(int(chosen.network_address), int(chosen.broadcast_address) + 1)
         self._used: set[int] = set()
@@ -82,7 +82,7 @@ class AddressPool:
         return base + (number - int(base))
 
     def counts(self) -> tuple[int, int]:
-        """Addresses that can't be had any more, and those that may still be handed out."""
+        """Return how many addresses are taken, and how many can still be handed out."""
         taken = self._used | self._never
         size = self._range.stop - self._range.start  # may be too much for len()
         free = size - sum(number in self._range for number in taken)
@@ -103,9 +103,10 @@ class AddressPool:
             self._released[number] = _Release(owner, self._clock())
 
 
-def _unusable(subnet: Net) -> set[int]:
-    """Network and broadcast address, but for IPv4 links of two (RFC 3021); IPv6 has no broadcast
-    address, its first means the routers (RFC 4291, 2.6.1)."""
+def _list_reserved(subnet: Net) -> set[int]:
+    """Return the reserved addresses: IPv4's network and broadcast, except in a /31 (RFC 3021), and
+    IPv6's first (RFC 4291, 2.6.1).
+    """
     first, last = int(subnet.network_address), int(subnet.broadcast_address)
     if subnet.version == 6:
         return {first} - {last}
@@ -122,17 +123,17 @@ def overlapping(subnet: Net, others: Iterable[Net]) -> Net | None:
 def choose_subnet(
     pools: Sequence[tuple[str, int]], taken: Sequence[Net], *, length: int = 0
 ) -> Net:
-    """The first subnet of the pools (base, prefix length) that overlaps nothing taken.
+    """Return the first subnet of the pools (base, prefix length) that overlaps nothing taken.
 
     `length` is that of the subnet, if it isn't to be the pools'.
     """
-    spans = sorted(map(_span, taken))
+    spans = sorted(map(_measure_span, taken))
     for base, usual in pools:
         whole = ip_network(base)
         if 0 < length < whole.prefixlen:
             continue
         version = [span[1:] for span in spans if span[0] == whole.version]
-        found = _first_gap(whole, length or usual, version)
+        found = _find_first_gap(whole, length or usual, version)
         if found is not None:
             return found
     raise NotFound(
@@ -141,16 +142,18 @@ def choose_subnet(
     )
 
 
-def _span(subnet: Net) -> tuple[int, int, int]:
-    """Version, first and last address: numbers, since there may be thousands to compare."""
+def _measure_span(subnet: Net) -> tuple[int, int, int]:
+    """Return a subnet's version, first and last address as numbers, which are quick to compare."""
     first = int(subnet.network_address)
     return subnet.version, first, first + (1 << (subnet.max_prefixlen - subnet.prefixlen)) - 1
 
 
-def _first_gap(whole: Net, length: int, taken: Sequence[tuple[int, int]]) -> Net | None:
-    """The first part of `whole` with that prefix length and none of `taken`, sorted, in it."""
+def _find_first_gap(whole: Net, length: int, taken: Sequence[tuple[int, int]]) -> Net | None:
+    """Return the first subnet of `whole` with this prefix length that overlaps none of the sorted
+    ranges `taken`.
+    """
     size = 1 << (whole.max_prefixlen - length)
-    _, start, end = _span(whole)
+    _, start, end = _measure_span(whole)
     for first, last in taken:
         if first >= start + size:
             break
@@ -162,12 +165,12 @@ def _first_gap(whole: Net, length: int, taken: Sequence[tuple[int, int]]) -> Net
 
 
 def first_address(subnet: Net, ip_range: Net | None) -> Address:
-    """The default gateway: where the pool would begin."""
+    """Return the first usable address of the range or subnet, which is the default gateway."""
     return AddressPool(subnet, ip_range=ip_range).allocate()
 
 
 def parse_block(text: str) -> Net:
-    """`10.0.0.0/24`, and no other notation (masks). Raises ValueError."""
+    """Parse a subnet in the notation `10.0.0.0/24` alone, without masks. Raises ValueError."""
     address, _, length = text.partition("/")
     if not (length.isascii() and length.isdecimal()):
         raise ValueError(f"no CIDR block: {text}")
@@ -175,7 +178,7 @@ def parse_block(text: str) -> Net:
 
 
 def check_pool(pool: Pool, *, ipv6: bool) -> list[str]:
-    """Everything that is wrong with a pool as asked for, in Docker's words; [] if it is right.
+    """Return all faults of a requested pool, in Docker's words.
 
     Without `ipv6` an IPv6 subnet is not used, and what is said of it isn't looked at.
     """

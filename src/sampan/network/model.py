@@ -1,4 +1,4 @@
-"""The nouns of networking: what is asked for, and what is.
+"""The records of networking: requests, networks, endpoints and ports.
 
 Everything here is an immutable record of strings and numbers that goes into documents and views
 as it is; addresses are text in their usual form, "" stands for none. The code that calculates with
@@ -65,7 +65,7 @@ OPTION_IPVLAN_MODE, OPTION_IPVLAN_FLAG = "ipvlan_mode", "ipvlan_flag"
 
 @dataclass(frozen=True, slots=True)
 class NameSettings:
-    """How containers resolve names unless they say otherwise; nothing: as the host does."""
+    """The daemon's default DNS settings for containers; empty parts are taken from the host."""
 
     servers: tuple[str, ...] = ()
     search: tuple[str, ...] = ()
@@ -78,7 +78,7 @@ DEFAULT_GATEWAY_AUX = "DefaultGatewayIPv4", "DefaultGatewayIPv6"
 
 @dataclass(frozen=True, slots=True)
 class NetworkSettings:
-    """What tells one daemon's networking from another's; see the daemon's configuration."""
+    """The networking part of one daemon's configuration."""
 
     netns_root: Path  # one mount per sandbox, named by the container's id
     bridge_name: str = "sampan0"  # "none": no default bridge network
@@ -108,18 +108,19 @@ class NetworkSettings:
 
     @property
     def encrypted_path(self) -> Path:
-        """The namespace where tunnels of encrypted overlay networks begin: no sandbox."""
+        """The path of the namespace in which tunnels of encrypted overlay networks begin."""
         return self.netns_root.with_name(f"{self.netns_root.name}-encrypted")
 
     @property
     def unsettled_root(self) -> Path:
-        """Notes of endpoints that come or go while their container runs."""
+        """The folder with notes of endpoints that come or go while their container runs."""
         return self.netns_root.with_name(f"{self.netns_root.name}-unsettled")
 
 
 def parse_address(text: str) -> IPv4Address | IPv6Address:
-    """Raises ValueError. One with a zone (`fe80::1%eth0`) belongs to a single machine's interface,
-    and the zone may be any text."""
+    """Parse an IP address. Raises ValueError, also for one with a zone (`fe80::1%eth0`), which may
+    be any text.
+    """
     if "%" in text:
         raise ValueError(f"an address without a zone is needed: {text}")
     return ip_address(text)
@@ -137,7 +138,7 @@ class Pool:
 
 @dataclass(frozen=True, slots=True)
 class NetworkSpec:
-    """What `create` is asked for."""
+    """A request to create a network."""
 
     name: str
     driver: str = BRIDGE
@@ -183,22 +184,24 @@ class Network:
 
     @property
     def user_defined(self) -> bool:
-        """Has name resolution, aliases and static addresses."""
+        """True if the network has name resolution, aliases and static addresses."""
         return self.addressed and not self.predefined
 
     @property
     def addressed(self) -> bool:
-        """Its endpoints have interfaces and addresses."""
+        """True if the network's endpoints have interfaces and addresses."""
         return self.driver in {BRIDGE, OVERLAY} or self.on_parent
 
     @property
     def on_parent(self) -> bool:
-        """Its endpoints are further faces of an interface of the host."""
+        """True for macvlan and ipvlan, whose endpoints sit on an interface of the host."""
         return self.driver in {MACVLAN, IPVLAN}
 
     @property
     def leads_outside(self) -> bool:
-        """On a parent that isn't the user's choice there is nothing outside; nor in an overlay."""
+        """False for overlays, internal networks, and macvlan or ipvlan without the option
+        `parent`.
+        """
         return (
             self.driver != OVERLAY
             and not self.internal
@@ -207,21 +210,23 @@ class Network:
 
     @property
     def routed(self) -> bool:
-        """The kernel routes between the parent and the endpoints: there is no gateway to ask."""
+        """True for ipvlan in mode l3, where the kernel routes and endpoints need no gateway."""
         return self.driver == IPVLAN and self.options.get(OPTION_IPVLAN_MODE) in {"l3", "l3s"}
 
     def isolates_host(self, version: int) -> bool:
-        """The host has no address in the network: containers are among themselves."""
+        """Return whether the gateway mode `isolated` keeps the host out of this IP version's
+        subnet.
+        """
         option = OPTION_GATEWAY_MODES[version == 6]
         return self.driver == BRIDGE and self.options.get(option) == "isolated"
 
     def host_stays_out(self, version: int) -> bool:
-        """The bridge gets no address; somebody else may have the gateway's."""
+        """Return whether the bridge gets no address of this IP version."""
         inhibited = version == 4 and self.flag(OPTION_INHIBIT_IPV4, default=False)
         return self.driver == BRIDGE and (inhibited or self.isolates_host(version))
 
     def wants_gateway(self, version: int) -> bool:
-        """Whether an address is set aside for a gateway that nobody named."""
+        """Return whether an address is set aside for a gateway when the user named none."""
         if self.on_parent:  # it is a machine outside: only the user can know it
             return False
         unused = self.internal and self.host_stays_out(version)
@@ -229,18 +234,21 @@ class Network:
 
     @property
     def live_pools(self) -> tuple[Pool, ...]:
-        """Those that addresses come from; Docker keeps, and shows, an IPv6 subnet without --ipv6"""
+        """The pools of the enabled IP versions; Docker keeps and shows an IPv6 subnet without
+        `--ipv6`.
+        """
         enabled = {4: self.enable_ipv4, 6: self.enable_ipv6}
         return tuple(pool for pool in self.pools if enabled[6 if ":" in pool.subnet else 4])
 
     def flag(self, option: str, default: bool) -> bool:
+        """Return the boolean value of a driver option."""
         text = self.options.get(option, "").lower()
         return default if text == "" else text in {"true", "1", "t"}
 
 
 @dataclass(frozen=True, slots=True)
 class EndpointRequest:
-    """What a container asks of one network."""
+    """A container's request to join one network."""
 
     network_id: str
     aliases: tuple[str, ...] = ()
@@ -305,7 +313,7 @@ class NoSuchNetwork(NotFound):
 
 
 class NetworkInUse(Denied):
-    """Containers are still connected."""
+    """The network can't be removed because containers are connected."""
 
     def __init__(self, network: Network, endpoints: Mapping[str, str]) -> None:
         users = ", ".join(f'name:"{name}" id:"{short}"' for short, name in endpoints.items())

@@ -18,7 +18,7 @@ from sampan.network.model import Network, NoSuchNetwork
 
 
 class Documents(Protocol):
-    """Where networks are kept; writes are durable when they return."""
+    """The store of networks' documents; writes are durable when they return."""
 
     def put(self, key: str, body: bytes, /) -> None: ...
     def remove_many(self, keys: Iterable[str], /) -> None: ...
@@ -37,19 +37,21 @@ class NetworkTable:
     def all(self) -> list[Network]:
         return sorted(self._networks.values(), key=lambda network: network.created_ns)
 
-    def standing(self) -> Iterable[Network]:
-        """Those that have something in the kernel."""
+    def list_with_devices(self) -> Iterable[Network]:
+        """Return the networks that have an interface in the kernel."""
         return [network for network in self.all() if network.addressed]
 
     def find_name(self, name: str) -> Network | None:
         return next((entry for entry in self._networks.values() if entry.name == name), None)
 
     def find(self, identifier: str) -> Network | None:
-        """By full id."""
+        """Return the network with this full id, or None."""
         return self._networks.get(identifier)
 
     def get(self, text: str) -> Network:
-        """By id, name or unique beginning of an id, in this order."""
+        """Return the network with this id, name or unique id prefix, tried in this order. Raises
+        NoSuchNetwork, Conflict.
+        """
         found = self._networks.get(text) or self.find_name(text)
         if found:
             return found
@@ -70,7 +72,7 @@ class NetworkTable:
         self.remove_many([network])
 
     def remove_many(self, networks: Iterable[Network]) -> None:
-        """All or none."""
+        """Delete the networks' documents in one transaction."""
         gone = {network.id for network in networks}
         self._documents.remove_many(gone)
         self._networks = {key: one for key, one in self._networks.items() if key not in gone}

@@ -41,7 +41,7 @@ _LEAST_MTU, _MOST_MTU = 68, 65535  # of an Ethernet interface; 0: as usual
 
 
 def check_options(spec: NetworkSpec) -> None:
-    """Raises InvalidArgument or Unsupported."""
+    """Raise InvalidArgument or Unsupported for a driver option that can't be used."""
     _check_mtu(spec.options.get(OPTION_MTU))
     _check_advertising(spec.options)
     prefix = spec.options.get(OPTION_IFACE_PREFIX)
@@ -68,7 +68,9 @@ def _check_mtu(text: str | None) -> None:
 
 
 def _check_advertising(options: Mapping[str, str]) -> None:
-    """The kernel announces a new address once, or not at all."""
+    """Refuse options for announcing addresses other than once or never, which is all the kernel
+    does.
+    """
     for option in OPTION_ADVERTISE:
         if option in options and not re.fullmatch(r"[+-]?\d+", options[option]):
             raise InvalidArgument(
@@ -122,7 +124,7 @@ def _check_bridge(spec: NetworkSpec) -> None:
 
 
 def trusted_interfaces(options: Mapping[str, str]) -> tuple[str, ...]:
-    """`eth0:eth1`"""
+    """Return the names in the option `trusted_host_interfaces`, which colons separate."""
     return tuple(filter(None, options.get(OPTION_TRUSTED_INTERFACES, "").split(":")))
 
 

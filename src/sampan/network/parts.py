@@ -1,4 +1,4 @@
-"""The networking thread's own: sockets to the kernel, and all that works through them.
+"""Create, start and shut down the objects that live on the networking thread.
 
 Made, brought up and shut on that thread, in the order in which the parts need each other.
 """
@@ -66,7 +66,9 @@ class Parts:
 def open_parts(
     settings: NetworkSettings, table: NetworkTable, names: NameTable, call: Call
 ) -> Parts:
-    """Nothing of it changes the machine. `call` runs a function on this thread."""
+    """Open the sockets and create all parts, without changing the machine. `call` runs a function
+    on this thread.
+    """
     netlink, nft, watch = _open_sockets(table)
     kind = Firewall if settings.rules else NoFirewall
     firewall = kind(settings.table_name, nft, six=settings.rules6)
@@ -125,7 +127,7 @@ def open_parts(
 
 
 def _open_sockets(table: NetworkTable) -> tuple[Netlink, NftTwin, RulesetWatch]:
-    """They are closed again if the table can't be read."""
+    """Open the sockets to the kernel and load the networks; close the sockets if that fails."""
     with ExitStack() as undo:
         netlink = undo.enter_context(Netlink())
         nft = undo.enter_context(NftTwin())

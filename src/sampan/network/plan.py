@@ -1,4 +1,4 @@
-"""What a new network will be: checks of a request and choices for what it leaves open. Pure."""
+"""Check a request for a new network, and choose the subnets and names that it leaves open. Pure."""
 
 import secrets
 from collections.abc import Mapping, Sequence
@@ -41,7 +41,7 @@ _LINK_LOCAL = ip_network("fe80::/64")
 
 
 def check_spec(spec: NetworkSpec) -> None:
-    """Raises for a request that can't be right whatever else exists."""
+    """Raise an error for a request that is wrong whatever other networks exist."""
     check_name(spec.name)
     _check_driver(spec.driver)
     if spec.ipam_driver not in {"", "default"}:
@@ -90,7 +90,7 @@ def check_pools(spec: NetworkSpec) -> None:
 
 
 def _check_ipv6(pool: Pool) -> str:
-    """What is wrong with an IPv6 subnet of a bridge; "" if nothing is."""
+    """Return why the pool's IPv6 subnet can't be a bridge's; "" if it can."""
     subnet = ip_network(pool.subnet) if pool.subnet else None
     if not isinstance(subnet, IPv6Network):
         return ""
@@ -112,7 +112,8 @@ def plan_network(
     default_pools: Sequence[tuple[str, int]],
     bridges: Mapping[str, str],
 ) -> Network:
-    """`ours` are the subnets of existing networks, `host` what the machine itself uses.
+    """Check a request and return the network's record. `ours` are the subnets of existing networks,
+    `host` the machine's.
 
     `bridges` are the bridges of existing networks, with the networks' ids.
     """
@@ -132,7 +133,7 @@ def plan_network(
         labels=spec.labels,
         ipam_driver=spec.ipam_driver or "default",
         ipam_options=spec.ipam_options,
-        bridge_name=_device(spec, identifier, bridges),
+        bridge_name=_choose_device(spec, identifier, bridges),
         config_from=spec.config_from,
     )
     taken = [*ours, *host]
@@ -143,18 +144,20 @@ def plan_network(
             raise Denied("invalid pool request: Pool overlaps with other one on this address space")
     versions = {ip_network(pool.subnet).version for pool in asked.live_pools}
     pools = [
-        _with_gateway(network, pool) if pool in asked.live_pools else pool for pool in asked.pools
+        _add_gateway(network, pool) if pool in asked.live_pools else pool for pool in asked.pools
     ]
     if spec.enable_ipv4 and 4 not in versions:
         chosen = choose_subnet(default_pools, taken)
-        pools.insert(0, _with_gateway(network, Pool(subnet=str(chosen))))
+        pools.insert(0, _add_gateway(network, Pool(subnet=str(chosen))))
     if spec.enable_ipv6 and 6 not in versions:
-        pools.append(_with_gateway(network, Pool(subnet=str(local_ipv6_subnet()))))
+        pools.append(_add_gateway(network, Pool(subnet=str(local_ipv6_subnet()))))
     return replace(network, pools=tuple(pools))
 
 
 def _normalise(pool: Pool, default_pools: Sequence[tuple[str, int]], taken: Sequence[Net]) -> Pool:
-    """In its usual spelling. 0.0.0.0/24 and ::/64 stand for any free subnet of that size."""
+    """Return the pool with its subnet in the usual spelling; 0.0.0.0/24 and ::/64 become a free
+    subnet of that size.
+    """
     subnet = ip_network(pool.subnet)
     if subnet.network_address.is_unspecified and subnet.version == 4:
         subnet = choose_subnet(default_pools, taken, length=subnet.prefixlen)
@@ -163,12 +166,14 @@ def _normalise(pool: Pool, default_pools: Sequence[tuple[str, int]], taken: Sequ
     return replace(pool, subnet=str(subnet))
 
 
-def _with_gateway(network: Network, pool: Pool) -> Pool:
+def _add_gateway(network: Network, pool: Pool) -> Pool:
     return complete(pool, choose=network.wants_gateway(ip_network(pool.subnet).version))
 
 
-def _device(spec: NetworkSpec, identifier: str, taken: Mapping[str, str]) -> str:
-    """The bridge, or the parent."""
+def _choose_device(spec: NetworkSpec, identifier: str, taken: Mapping[str, str]) -> str:
+    """Return the name of the network's bridge or parent. Raises Denied if another network has that
+    bridge.
+    """
     if spec.driver in {MACVLAN, IPVLAN}:
         return spec.options.get(OPTION_PARENT) or lone_parent(spec.driver, short(identifier))
     name = spec.options.get(OPTION_BRIDGE_NAME) or f"br-{short(identifier)}"
@@ -181,8 +186,9 @@ def _device(spec: NetworkSpec, identifier: str, taken: Mapping[str, str]) -> str
 
 
 def may_share(one: Network, other: Network) -> bool:
-    """Whether both may have the same parent. It has one driver, and ipvlan one mode; macvlan's
-    passthru takes all of it."""
+    """Return whether two networks can have the same parent: they need the same driver and ipvlan
+    mode, and no passthru.
+    """
     if one.driver != other.driver:
         return False
     if one.driver == MACVLAN:
@@ -195,7 +201,7 @@ def may_share(one: Network, other: Network) -> bool:
 
 
 def complete(pool: Pool, *, choose: bool = True) -> Pool:
-    """With a gateway: the one asked for, else the first address of the pool if it's to `choose`."""
+    """Return the pool with its gateway: the requested one or, with `choose`, the first address."""
     subnet = ip_network(pool.subnet)
     ip_range = ip_network(pool.ip_range) if pool.ip_range else None
     gateway = pool.gateway and str(ip_address(pool.gateway))
@@ -217,7 +223,7 @@ def _claim(addresses: AddressPool, text: str, what: str) -> None:
 
 
 def local_ipv6_subnet(length: int = 64) -> Net:
-    """The first of a random unique local /48 (RFC 4193)."""
+    """Return the first subnet of a random unique local /48 (RFC 4193)."""
     if length < _LOCAL_LENGTH:
         raise NotFound(
             "could not find an available, non-overlapping IPv6 address pool among the defaults to"

@@ -72,7 +72,7 @@ class NetworkService:
         self._names = NameTable()
         self._thread = Workers(1, "network")
         self._resolvers = Resolvers(self._names, self._call)
-        self._relays = Relays(self._doors, everywhere=not settings.rules)
+        self._relays = Relays(self._open_doors, everywhere=not settings.rules)
         self._started = False
         self.attacher: Attacher | None = None  # of a node that is in a swarm
 
@@ -84,7 +84,7 @@ class NetworkService:
     # --- life --------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Ready when it returns: predefined networks exist, bridges stand, the table is written.
+        """Create the predefined networks, set up all bridges and write the firewall's table.
 
         When it fails half-way `close` is still to be called, and takes that half away.
         """
@@ -121,7 +121,7 @@ class NetworkService:
         return self._table.get(text)
 
     def default_options(self, driver: str) -> Mapping[str, str]:
-        """What the daemon's settings give to a new network of that driver."""
+        """Return the options that the daemon's settings give to a new network of this driver."""
         return self._settings.default_options.get(driver, {})
 
     async def create(self, spec: NetworkSpec) -> Network:
@@ -154,14 +154,14 @@ class NetworkService:
         return network
 
     async def remove_unused(self, identifiers: Sequence[str]) -> Sequence[Network]:
-        """Many at once, but for those in which a container runs. Returns what is gone."""
+        """Remove those of the networks in which no container runs, and return them."""
         return await self._call(self._controller.remove_unused, identifiers)
 
     async def containers_on(self, network_id: str) -> dict[str, Endpoint]:
         return await self._call(self._controller.containers_on, network_id)
 
     async def address_counts(self, network_id: str) -> dict[str, tuple[int, int]]:
-        """By subnet: addresses that are in use, and free ones."""
+        """Return the numbers of used and of free addresses, by subnet."""
         return await self._call(self._parts.addresses.counts, network_id)
 
     def host_gateways(self) -> tuple[str, ...]:
@@ -181,7 +181,9 @@ class NetworkService:
         sees_rules: bool = False,
         make: MakeNetns | None = None,
     ) -> Path:
-        """The path of a new namespace with loopback: see NewSandbox."""
+        """Create a network namespace with loopback and return its path; NewSandbox explains the
+        options.
+        """
         await self._expect(container_id, NewSandbox(dns, sees_rules, make))
         return await self._call(self._controller.create_sandbox, container_id, make)
 
@@ -191,7 +193,7 @@ class NetworkService:
         self._resolvers.expect(container_id, ResolverSettings(servers, visible=sandbox.sees_rules))
 
     def sandbox_path(self, container_id: str) -> Path:
-        """Where its namespace is, or will be."""
+        """Return the path at which the container's network namespace is, or will be, mounted."""
         return self._settings.netns_root / container_id
 
     async def destroy_sandbox(self, container_id: str) -> None:
@@ -209,7 +211,7 @@ class NetworkService:
 
     @property
     def links_need_leave(self) -> bool:
-        """Whether containers of the default bridge reach each other by links only."""
+        """True if containers of the default bridge reach each other only through links."""
         return not self._settings.icc
 
     async def allow_link(self, source: str, target: str, rules: Sequence[LinkRule]) -> None:
@@ -229,17 +231,16 @@ class NetworkService:
         is_running: bool = False,
         sandbox: NewSandbox | None = None,
     ) -> Endpoint:
-        """Who joins a running container has to `settle` it, or to `leave` again.
-
-        With `sandbox` that is made first, as `create_sandbox` does it.
+        """Connect a container to a network, first creating its `sandbox` if one is given. For a
+        running container, call `settle` or `leave` afterwards.
         """
         if sandbox is not None:
             await self._expect(container_id, sandbox)
-        request = await self._placed(container_id, container_name, request)
+        request = await self._ask_swarm(container_id, container_name, request)
         lacking = self._resolvers.find_lacking(container_id)
 
         def join() -> tuple[Endpoint, Sockets | None]:
-            """One call for all that the networking thread does: passing one takes its time, too."""
+            """Do all work of the networking thread in one call, since each hand-over takes time."""
             if sandbox is not None:
                 self._controller.create_sandbox(container_id, sandbox.make)
             endpoint = self._controller.join(
@@ -265,11 +266,13 @@ class NetworkService:
         return endpoint
 
     async def settle(self, container_id: str) -> None:
-        """The container's record says what its last `join` did."""
+        """Confirm that the container's record has the result of its last `join`."""
         await self._call(self._controller.settle, container_id)
 
     async def announce_leave(self, container_id: str, network_id: str) -> None:
-        """Before the container's record forgets the network: a `leave` follows."""
+        """Note on disk that a `leave` follows; call it before the container's record drops the
+        network.
+        """
         await self._call(self._controller.announce_leave, container_id, network_id)
 
     async def leave(self, container_id: str, network_id: str) -> Endpoint:
@@ -280,10 +283,10 @@ class NetworkService:
             self.attacher.left(container_id)
         return endpoint
 
-    async def _placed(
+    async def _ask_swarm(
         self, container_id: str, name: str, request: EndpointRequest
     ) -> EndpointRequest:
-        """With the place that the swarm gave, if it is a network of the swarm."""
+        """Return the request with addresses from the swarm, if it names a network of the swarm."""
         if self.attacher is None or not await self._call(self._overlays.lacks_place, request):
             return request
         if request.ipv4 or request.ipv6:
@@ -295,19 +298,21 @@ class NetworkService:
         )
 
     async def has_place(self, network_id: str, address: str) -> bool:
-        """Whether the swarm has said that the address is in its network, and on this node."""
+        """Return whether the swarm has assigned this address of the network to this node."""
         request = EndpointRequest(network_id, ipv4=address)
         return not await self._call(self._overlays.lacks_place, request)
 
     async def summon(
         self, text: str, container_id: str, name: str, aliases: Sequence[str] = ()
     ) -> Network:
-        """A network that a container is to be connected to: the swarm may have to bring it here."""
+        """Return the network that a container is to join, asking the swarm to bring it here if it's
+        unknown.
+        """
         try:
             return await self.get(text)
         except NoSuchNetwork:
             request = EndpointRequest(text, aliases=tuple(aliases))
-            await self._placed(container_id, name, request)
+            await self._ask_swarm(container_id, name, request)
             return await self.get(text)
 
     async def rename(self, container_id: str, name: str) -> None:
@@ -348,7 +353,9 @@ class NetworkService:
         await self._relays.ensure(container_id, ports)
 
     async def finish_restore(self) -> None:
-        """All running containers are restored: what nobody has is dropped."""
+        """Drop the namespaces and rules that no restored container has; call it after the last
+        `restore`.
+        """
         await self._applier.resume()
         await self._call(self._controller.drop_strays)
         await self._call(self._parts.firewall.release)
@@ -364,18 +371,19 @@ class NetworkService:
         return await self._applier.apply(topology, thorough=thorough)
 
     async def catch_up(self) -> None:
-        """Until cancelled: what large networks are told a little later is written in its time."""
+        """Write the postponed rules of large overlay networks whenever they are due, until
+        cancelled.
+        """
         await self._applier.catch_up()
 
     async def encryption_key(self) -> str:
-        """This node's public key for encrypted networks; "" when it can't be in any."""
+        """Return this node's WireGuard key; "" if it can't join encrypted networks."""
         return await self._call(self._overlays.public_key)
 
     async def watch_nodes(self) -> None:
-        """Until cancelled: other nodes of the swarm are asked whether they are there, and what
-        doesn't answer is avoided."""
+        """Probe the swarm's other nodes and route around silent ones, until cancelled."""
         await self._applier.watch_nodes()
 
-    async def _doors(self, container_id: str) -> Doors:
+    async def _open_doors(self, container_id: str) -> Doors:
         target = partial(self._parts.publisher.choose_relay_target, container_id)
         return await self._call(self._parts.publisher.doors, container_id), target

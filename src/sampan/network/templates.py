@@ -14,7 +14,9 @@ from sampan.network.plan import check_name, check_pools
 
 
 def plan_template(spec: NetworkSpec, *, created_ns: int) -> Network:
-    """Raises Denied for what isn't a setting of the network itself."""
+    """Return the record of a `--config-only` network. Raises Denied for options that it can't
+    have.
+    """
     if spec.config_from:
         raise Denied("a configuration network cannot depend on another configuration network")
     if spec.ingress or spec.internal or spec.attachable:
@@ -41,7 +43,7 @@ def plan_template(spec: NetworkSpec, *, created_ns: int) -> Network:
 
 
 def fill_in(spec: NetworkSpec, template: Network | None) -> NetworkSpec:
-    """The request with the settings of the template that it names."""
+    """Return the request with the settings of the template that it names."""
     if template is None or not template.config_only:
         raise NotFound(f'configuration network "{spec.config_from}" does not exist')
     own = (spec.pools, spec.labels, spec.ipam_options, spec.enable_ipv6, not spec.enable_ipv4)

@@ -21,7 +21,7 @@ class UnsettledEndpoints:
         self._root = root
 
     def note(self, container_id: str, endpoint: Endpoint) -> None:
-        """Before the kernel or the record changes."""
+        """Store the endpoint on disk, before the kernel or the container's record changes."""
         self._root.mkdir(parents=True, exist_ok=True)
         (self._root / container_id).write_bytes(msgspec.json.encode(endpoint))
 
@@ -31,7 +31,7 @@ class UnsettledEndpoints:
         return None
 
     def settle(self, container_id: str) -> None:
-        """Both sides agree. Idempotent."""
+        """Remove the container's note, once kernel and record agree. Idempotent."""
         (self._root / container_id).unlink(missing_ok=True)
 
     def settle_all(self) -> None:

@@ -56,7 +56,9 @@ def is_loaded(profile: str, profiles: Path = _PROFILES) -> bool:
 
 
 def check(asked: str | None, *, supported: bool) -> Sequence[str]:
-    """Warnings. Raises NoAppArmor."""
+    """Return warnings for a profile without effect. Raises NoAppArmor for one that can't be
+    applied.
+    """
     if supported or asked in {None, "", UNCONFINED}:
         return ()
     if asked != DEFAULT_PROFILE:
@@ -65,25 +67,27 @@ def check(asked: str | None, *, supported: bool) -> Sequence[str]:
 
 
 def choose(asked: str | None, *, privileged: bool, supported: bool) -> str:
-    """What inspect shows; "" for none."""
+    """Return the container's profile as inspect shows it; "" for none."""
     if not supported:
         return ""
     return asked or (UNCONFINED if privileged else DEFAULT_PROFILE)
 
 
 def apply(asked: str | None, *, privileged: bool, supported: bool) -> str:
-    """What the runtime is told; "" for none. For a worker: it may have to load the profile."""
+    """Return the profile for the OCI runtime, "" for none; load docker-default if needed.
+    Blocks.
+    """
     profile = choose(asked, privileged=privileged, supported=supported)
     return profile if profile != DEFAULT_PROFILE or _ensure_default() or asked else ""
 
 
 def _ensure_default() -> bool:
-    """Whether docker-default is loaded now. If it has to be, apparmor_parser(8) does it."""
+    """Load docker-default with apparmor_parser(8) if it's missing; return whether it is loaded."""
     if is_loaded(DEFAULT_PROFILE, _PROFILES):
         return True
     parser = APPARMOR_PARSER.find()
     if not parser:
-        _not_loaded(APPARMOR_PARSER.hint())
+        _warn_not_loaded(APPARMOR_PARSER.hint())
         return False
     text = resources.files("sampan.runtime").joinpath("data/docker-default.apparmor").read_bytes()
     try:
@@ -96,14 +100,14 @@ def _ensure_default() -> bool:
             env={"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"},
         )
     except subprocess.CalledProcessError as error:
-        _not_loaded(error.stderr.decode(errors="replace").strip())
+        _warn_not_loaded(error.stderr.decode(errors="replace").strip())
         return False
     except (OSError, subprocess.TimeoutExpired) as error:
-        _not_loaded(str(error))
+        _warn_not_loaded(str(error))
         return False
     log.info(fields("apparmor.loaded", profile=DEFAULT_PROFILE))
     return True
 
 
-def _not_loaded(why: str) -> None:
+def _warn_not_loaded(why: str) -> None:
     log.warning(fields("apparmor.not_loaded", profile=DEFAULT_PROFILE, why=why))

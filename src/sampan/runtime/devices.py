@@ -45,7 +45,7 @@ class NoSuchDevice(InvalidArgument):
 
 
 def mapped_devices(mappings: Iterable[DeviceMapping]) -> tuple[Device, ...]:
-    """`--device host[:container[:rwm]]`; a folder stands for the devices in it."""
+    """Return the nodes that `--device` names; a folder stands for the devices in it."""
     found: list[Device] = []
     for mapping in mappings:
         source = Path(mapping.PathOnHost)
@@ -56,11 +56,11 @@ def mapped_devices(mappings: Iterable[DeviceMapping]) -> tuple[Device, ...]:
         except OSError as error:
             raise NoSuchDevice(str(source), os.strerror(error.errno or 0).lower()) from error
         if stat.S_ISDIR(facts.st_mode):
-            below = list(_below(source, target, access))
+            below = list(_list_below(source, target, access))
             if not below:
                 raise NoSuchDevice(str(source), "not a device node")
             found += below
-        elif device := _device(target, facts, access):
+        elif device := _make_device(target, facts, access):
             found.append(device)
         else:
             raise NoSuchDevice(str(source), "not a device node")
@@ -68,11 +68,11 @@ def mapped_devices(mappings: Iterable[DeviceMapping]) -> tuple[Device, ...]:
 
 
 def host_devices(root: Path = Path("/dev")) -> tuple[Device, ...]:
-    """All device nodes of the machine, for privileged containers."""
-    return tuple(_below(root, "/dev", "rwm"))
+    """Return all device nodes of the machine, for privileged containers."""
+    return tuple(_list_below(root, "/dev", "rwm"))
 
 
-def _below(folder: Path, target: str, access: str) -> Iterator[Device]:
+def _list_below(folder: Path, target: str, access: str) -> Iterator[Device]:
     with os.scandir(folder) as listed:
         entries = sorted(listed, key=lambda entry: entry.name)
     for entry in entries:
@@ -80,12 +80,12 @@ def _below(folder: Path, target: str, access: str) -> Iterator[Device]:
             continue
         path = f"{target}/{entry.name}"
         if entry.is_dir(follow_symlinks=False):
-            yield from _below(Path(entry.path), path, access)
-        elif device := _device(path, entry.stat(follow_symlinks=False), access):
+            yield from _list_below(Path(entry.path), path, access)
+        elif device := _make_device(path, entry.stat(follow_symlinks=False), access):
             yield device
 
 
-def _device(path: str, facts: os.stat_result, access: str) -> Device | None:
+def _make_device(path: str, facts: os.stat_result, access: str) -> Device | None:
     kinds = ((stat.S_ISCHR, "c"), (stat.S_ISBLK, "b"))
     kind = next((letter for test, letter in kinds if test(facts.st_mode)), None)
     if kind is None:
@@ -103,22 +103,24 @@ def _device(path: str, facts: os.stat_result, access: str) -> Device | None:
 
 
 def block_io_limits(host: Resources) -> dict[str, Any]:
-    """The OCI blockIO members that name devices by path. Raises NoSuchDevice."""
+    """Return the OCI blockIO members that name devices by path. Raises NoSuchDevice."""
     found: dict[str, Any] = {}
     for name, field in BLOCK_IO_FIELDS.items():
         devices: list[WeightDevice | ThrottleDevice] = getattr(host, field) or []
         if devices:
-            found[name] = [{**_numbers(device.Path), **_limit(device)} for device in devices]
+            found[name] = [
+                {**_read_numbers(device.Path), **_render_limit(device)} for device in devices
+            ]
     return found
 
 
-def _limit(device: WeightDevice | ThrottleDevice) -> dict[str, int]:
+def _render_limit(device: WeightDevice | ThrottleDevice) -> dict[str, int]:
     if isinstance(device, WeightDevice):
         return {"weight": device.Weight}
     return {"rate": device.Rate}
 
 
-def _numbers(path: str) -> dict[str, int]:
+def _read_numbers(path: str) -> dict[str, int]:
     try:
         facts = Path(path).stat()
     except OSError as error:

@@ -23,7 +23,9 @@ class ExecTask:
     exit_code: "asyncio.Future[int]"
 
     async def wait(self) -> int:
-        """The exit code; 137 if the container's monitor was killed."""
+        """Wait for the process and return its exit code; 137 if the container's monitor was
+        killed.
+        """
         return await asyncio.shield(self.exit_code)
 
     async def resize(self, rows: int, columns: int) -> None:
@@ -34,7 +36,7 @@ class ExecTask:
 
 
 def make_request(spec: ExecSpec) -> dict[str, Any]:
-    """The first line of the connection that becomes the process's stream."""
+    """Return the request that asks a container's monitor to start the exec."""
     process = {**spec.process, "terminal": spec.terminal}
     # monitors of earlier versions don't survive a size that is no size
     rows, columns = (min(extent, LARGEST_EXTENT) for extent in spec.console_size)

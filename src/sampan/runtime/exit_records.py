@@ -1,4 +1,4 @@
-"""How a task ended, as its monitor or the daemon in its place wrote it (monitor/exitfile.py)."""
+"""Read and write the record of a task's end in the daemon (see monitor/exitfile.py)."""
 
 import json
 import os
@@ -12,7 +12,7 @@ KILLED = 128 + signal.SIGKILL
 
 
 def read_exit(spec: TaskSpec) -> ExitStatus | None:
-    """The durable record of the task's end, if there is one."""
+    """Return the durable record of the task's end, if there is one."""
     try:
         record = json.loads((spec.state_dir / exitfile.NAME).read_bytes())
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""What this daemon may give to containers: read from the kernel once, at start.
+"""The capabilities and limits that this daemon can give to containers, read once at its start.
 
 Without CAP_SYS_RESOURCE no limit can be raised and no oom_score_adj lowered; no container can get
 a capability that the daemon lacks. What is asked for beyond that is cut, not refused.
@@ -101,19 +101,19 @@ class HostFacts:
 
     @classmethod
     def detect(cls, layout: CgroupLayout) -> "HostFacts":
-        """Of the calling process and its machine."""
+        """Read the facts of the calling process and its machine."""
         major, minor = re.findall(r"\d+", platform.release())[:2]
         return cls(
             capabilities=own_capabilities(Path("/proc/self/status").read_text()),
             unsupported=find_unsupported(layout),
             cpu_count=len(os.sched_getaffinity(0)),
-            cpus=_online(Path("/sys/devices/system/cpu/online")),
-            memory_nodes=_online(Path("/sys/devices/system/node/has_memory")),
+            cpus=_read_online(Path("/sys/devices/system/cpu/online")),
+            memory_nodes=_read_online(Path("/sys/devices/system/node/has_memory")),
             memory_bytes=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
             machine=platform.machine(),
             kernel=(int(major), int(minor)),
             oom_score_adj=int(Path("/proc/self/oom_score_adj").read_text()),
-            hard_limits=_hard_limits(),
+            hard_limits=_read_hard_limits(),
             most_open_files=int(Path("/proc/sys/fs/nr_open").read_text()),
             apparmor=apparmor.enabled(),
             thermal_paths=tuple(
@@ -123,7 +123,9 @@ class HostFacts:
 
 
 def own_capabilities(status: str) -> frozenset[str]:
-    """The bounding set's part that is permitted too, from /proc/self/status."""
+    """Return the capabilities that are permitted and in the bounding set, given
+    /proc/self/status.
+    """
     permitted, bounding = (
         int(re.search(rf"^{name}:\s*([0-9a-f]+)", status, re.MULTILINE)[1], 16)  # type: ignore[index]  # always there
         for name in ("CapPrm", "CapBnd")
@@ -132,15 +134,15 @@ def own_capabilities(status: str) -> frozenset[str]:
     return frozenset(name for bit, name in enumerate(CAPABILITIES) if mask >> bit & 1)
 
 
-def _online(file: Path) -> str:
-    """Node lists are missing from kernels without NUMA, which have one node."""
+def _read_online(file: Path) -> str:
+    """Read a list of processors or memory nodes; a kernel without NUMA has no file, and node 0."""
     try:
         return file.read_text().strip()
     except FileNotFoundError:
         return "0"
 
 
-def _hard_limits() -> dict[str, int]:
+def _read_hard_limits() -> dict[str, int]:
     return {
         name: resource.getrlimit(getattr(resource, name))[1]
         for name in RLIMITS.values()

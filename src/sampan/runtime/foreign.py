@@ -1,4 +1,4 @@
-"""Whether a machine can run the programs of an image for another platform."""
+"""Check that this machine can run the programs of an image for another platform."""
 
 from sampan.lib import needs
 from sampan.linux.binfmt import is_emulated
@@ -6,7 +6,9 @@ from sampan.oci.platform import Platform, host_platform, serves
 
 
 def why_not(platform: Platform) -> str:
-    """What to tell the user; "" where they run, or where the image doesn't say its platform."""
+    """Return why the platform's programs can't run here; "" if they can, or the platform is
+    unknown.
+    """
     if not platform.architecture or serves(platform, host_platform()):
         return ""
     if is_emulated(platform.architecture):

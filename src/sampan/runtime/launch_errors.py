@@ -1,4 +1,4 @@
-"""What the OCI runtime said, in the words and exit codes that Docker's clients know.
+"""Translate the OCI runtime's errors into the words and exit codes that Docker's clients know.
 
 Clients match on runc's texts ("executable file not found in $PATH", "permission denied"), so what
 crun prints is put into them. The exit code is Docker's: 127 for a command that isn't there, 126
@@ -35,7 +35,7 @@ _NOT_A_DIRECTORY = (
 
 
 def reason(text: str, command: str) -> str:
-    """The cause alone, in runc's words."""
+    """Return the cause from the runtime's error output, in runc's words."""
     last = text.strip().splitlines()[-1].strip() if text.strip() else "unknown failure"
     last = _TIME.sub("", _COLOURS.sub("", last))  # crun adds them on a terminal
     if match := _NOT_FOUND.search(last):
@@ -61,7 +61,7 @@ def exit_code(cause: str) -> int:
 
 
 def launch_failed(text: str, *, runtime: str, command: str, verb: str = "create") -> LaunchFailed:
-    """`verb` is create (the container's own process) or exec."""
+    """Return Docker's error for the runtime's output. `verb` is "create" or "exec"."""
     cause = reason(text, command)
     code = exit_code(cause)
     if "not a directory" in cause.lower():

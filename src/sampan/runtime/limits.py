@@ -26,7 +26,7 @@ _DELEGATED = "run.oci.delegate-cgroup"  # crun(1): makes that group as it is wri
 
 
 def with_defaults(host: HostSettings) -> HostSettings:
-    """What inspect shows for limits that the client left open."""
+    """Return the settings with Docker's values for the limits that the client left open."""
     changes: dict[str, Any] = {}
     if host.Memory > 0 and host.MemorySwap == 0:
         changes["MemorySwap"] = host.Memory * 2
@@ -36,7 +36,9 @@ def with_defaults(host: HostSettings) -> HostSettings:
 
 
 def check(host: HostSettings, facts: HostFacts) -> list[str]:
-    """Raises InvalidArgument; returns warnings for the answer of create."""
+    """Check a new container's limits, capabilities and devices; return warnings. Raises
+    InvalidArgument.
+    """
     warnings = check_resources(host, facts)
     capabilities(host, facts)
     for rule in host.DeviceCgroupRules or ():
@@ -58,7 +60,9 @@ def check(host: HostSettings, facts: HostFacts) -> list[str]:
 
 
 def check_resources(wanted: Resources, facts: HostFacts) -> list[str]:
-    """The part that `update` has too. What can't be set here isn't checked, but warned of."""
+    """Check the limits that `update` can change too; return warnings for those without effect
+    here.
+    """
     wanted, warnings = discard(wanted, facts.unsupported)
     _check_memory(wanted)
     _check_cpu(wanted, facts)
@@ -77,7 +81,7 @@ def check_resources(wanted: Resources, facts: HostFacts) -> list[str]:
 
 
 def _check_windows(wanted: Resources) -> Iterator[str]:
-    """Limits that only Windows has."""
+    """Refuse the limits that only Windows has, or yield warnings for them."""
     if wanted.IOMaximumBandwidth or wanted.IOMaximumIOps:
         raise InvalidArgument(
             "Invalid QoS settings: linux does not support Maximum IO Bandwidth or Maximum IO IOps"
@@ -141,7 +145,9 @@ def _check_cpu(wanted: Resources, facts: HostFacts) -> None:
 
 
 def _check_cpuset(name: str, what: str, asked: str, available: str) -> None:
-    """Both are lists like "0-2,7"."""
+    """Raise InvalidArgument unless `asked` is a part of `available`; both are lists like
+    "0-2,7".
+    """
     if not asked:
         return
     ranges = _parse_ranges(asked)
@@ -155,7 +161,7 @@ def _check_cpuset(name: str, what: str, asked: str, available: str) -> None:
 
 
 def _parse_ranges(text: str) -> list[range]:
-    """Empty if the text is no list, or one with a range from high to low."""
+    """Parse a list like "0-2,7"; return [] if it is malformed or has a descending range."""
     if not _CPU_LIST.fullmatch(text):
         return []
     ends = [part.partition("-") for part in text.split(",")]
@@ -174,7 +180,9 @@ def _check_ulimit(limit: Ulimit) -> None:
 
 
 def capabilities(host: HostSettings, facts: HostFacts, default: Iterable[str] = ()) -> list[str]:
-    """The set to give, in the order of the bits. Raises InvalidArgument for unknown names."""
+    """Return the container's capabilities in the kernel's order. Raises InvalidArgument for unknown
+    names.
+    """
     added = _check_known(host.CapAdd or (), "CapAdd")
     dropped = _check_known(host.CapDrop or (), "CapDrop")
     if host.Privileged:
@@ -199,7 +207,7 @@ def _check_known(names: Iterable[str], field: str) -> set[str]:
 
 
 def default_ulimits(defaults: Mapping[str, Any], facts: HostFacts) -> Iterator[Ulimit]:
-    """Those of every container, as far as the kernel's own bound (fs.nr_open) lets them be."""
+    """Yield the ulimits of every container, with open files capped at fs.nr_open."""
     for limit in defaults["ulimits"]:
         most = facts.most_open_files if limit["Name"] == "nofile" else limit["Hard"]
         soft, hard = min(limit["Soft"], most), min(limit["Hard"], most)
@@ -234,17 +242,19 @@ def _make_unsigned(value: int) -> int:
 
 
 def oom_score_adj(host: HostSettings, facts: HostFacts) -> int:
-    """Lowering one's own value needs CAP_SYS_RESOURCE."""
+    """Return the requested value, but without CAP_SYS_RESOURCE none below the daemon's own."""
     if facts.can_raise_limits:
         return host.OomScoreAdj
     return max(host.OomScoreAdj, facts.oom_score_adj)
 
 
 def resources(host: Resources, facts: HostFacts) -> dict[str, Any]:
-    """linux.resources without devices, and without what this machine can't set."""
+    """Return OCI's `linux.resources` without devices, and without limits that this machine can't
+    set.
+    """
     host, _ = discard(host, facts.unsupported)
     found: dict[str, Any] = {}
-    memory = _without_none(
+    memory = _drop_none(
         limit=host.Memory or None,
         reservation=host.MemoryReservation or None,
         swap=host.MemorySwap or None,
@@ -254,26 +264,26 @@ def resources(host: Resources, facts: HostFacts) -> dict[str, Any]:
         memory["disableOOMKiller"] = True
     if memory:
         found["memory"] = memory
-    if cpu := _cpu(host):
+    if cpu := _build_cpu(host):
         found["cpu"] = cpu
     if host.PidsLimit is not None and host.PidsLimit != 0:
         found["pids"] = {"limit": host.PidsLimit}
-    if block := _block_io(host):
+    if block := _build_block_io(host):
         found["blockIO"] = block
     return found
 
 
 def cpu_quota(host: Resources) -> tuple[int, int]:
-    """Quota (-1 for none) and period in microseconds."""
+    """Return quota (-1 for none) and period in microseconds."""
     if host.NanoCpus > 0:
         return host.NanoCpus * CPU_PERIOD_US // 1_000_000_000, CPU_PERIOD_US
     return host.CpuQuota or -1, host.CpuPeriod or CPU_PERIOD_US
 
 
-def _cpu(host: Resources) -> dict[str, Any]:
+def _build_cpu(host: Resources) -> dict[str, Any]:
     quota, period = cpu_quota(host)
     limited = quota > 0  # crun can't write -1, and a new group has no quota
-    return _without_none(
+    return _drop_none(
         shares=min(max(2, host.CpuShares), _MOST_SHARES) if host.CpuShares else None,
         quota=quota if limited else None,
         period=period if limited else host.CpuPeriod or None,
@@ -284,10 +294,9 @@ def _cpu(host: Resources) -> dict[str, Any]:
     )
 
 
-def _block_io(host: Resources) -> dict[str, Any]:
-    """Device paths stay in; devices.py turns them into numbers."""
-    return _without_none(weight=host.BlkioWeight or None)
+def _build_block_io(host: Resources) -> dict[str, Any]:
+    return _drop_none(weight=host.BlkioWeight or None)
 
 
-def _without_none(**values: Any) -> dict[str, Any]:
+def _drop_none(**values: Any) -> dict[str, Any]:
     return {name: value for name, value in values.items() if value is not None}

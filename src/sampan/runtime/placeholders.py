@@ -1,4 +1,4 @@
-"""What is in every container's root file system and nobody asked for.
+"""The mount points and marker files that every container's root file system gets.
 
 Before it mounts /proc or binds /etc/hosts, the OCI runtime creates the directory or an empty file
 if the image has none. `lay` makes some of them itself, with Docker's modes, and two that programs
@@ -40,7 +40,7 @@ DIRECTORIES = (
 
 
 def lay(root: Path) -> None:
-    """Make them in a mounted root file system where the image has nothing of that name.
+    """Create /.dockerenv, /etc/mtab and the mount points in /etc where the image lacks them.
 
     An image in which they can't be made (its /etc is a file) goes without. Raises OSError (EROFS)
     if something is missing in a read-only mount.
@@ -54,10 +54,10 @@ def lay(root: Path) -> None:
 
 def _lay(root: Path) -> None:
     flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
-    with _opened(os.open(root, flags)) as top:
+    with _closing(os.open(root, flags)) as top:
         _touch(".dockerenv", top)
         make_dirs_beneath(root, "etc")
-        with _opened(open_beneath(top, "etc", flags)) as etc:
+        with _closing(open_beneath(top, "etc", flags)) as etc:
             for name in BOUND:
                 _touch(name, etc)
             with suppress(FileExistsError):
@@ -65,7 +65,7 @@ def _lay(root: Path) -> None:
 
 
 @contextmanager
-def _opened(descriptor: int) -> Iterator[int]:
+def _closing(descriptor: int) -> Iterator[int]:
     try:
         yield descriptor
     finally:
@@ -74,12 +74,12 @@ def _opened(descriptor: int) -> Iterator[int]:
 
 def _touch(name: str, folder: int) -> None:
     flags = os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC
-    with suppress(FileExistsError), _opened(os.open(name, flags, dir_fd=folder)) as made:
+    with suppress(FileExistsError), _closing(os.open(name, flags, dir_fd=folder)) as made:
         os.fchmod(made, 0o755)
 
 
 def placeholders(upper: Path, lowers: Sequence[Path]) -> frozenset[str]:
-    """Paths in `upper`, relative to it, that are only mount points or lead to one.
+    """Return the paths in `upper`, relative to it, that are only mount points or lead to one.
 
     An empty file (or /etc/mtab) that no lower layer has; an empty directory (but for other
     placeholders) that no lower layer has or that is as the lower one. Work of the user's is never
@@ -89,9 +89,9 @@ def placeholders(upper: Path, lowers: Sequence[Path]) -> frozenset[str]:
     for path in FILES:
         here = _lstat(upper / path)
         empty = here is not None and stat.S_ISREG(here.st_mode) and here.st_size == 0
-        if empty and _below(lowers, path) is None:
+        if empty and _find_in_lowers(lowers, path) is None:
             found.add(path)
-    if _is_our_mtab(upper / MTAB) and _below(lowers, MTAB) is None:
+    if _is_our_mtab(upper / MTAB) and _find_in_lowers(lowers, MTAB) is None:
         found.add(MTAB)
     for path in DIRECTORIES:
         if _is_idle_directory(upper, lowers, path, found):
@@ -105,7 +105,7 @@ def _is_idle_directory(upper: Path, lowers: Sequence[Path], path: str, found: se
         return False
     if any(f"{path}/{entry.name}" not in found for entry in (upper / path).iterdir()):
         return False
-    below = _below(lowers, path)
+    below = _find_in_lowers(lowers, path)
     if below is None:
         return path not in {"etc", "sbin"} or any(one.startswith(f"{path}/") for one in found)
     if "trusted.overlay.opaque" in os.listxattr(upper / path):
@@ -120,8 +120,8 @@ def _is_our_mtab(path: Path) -> bool:
         return False
 
 
-def _below(lowers: Sequence[Path], path: str) -> os.stat_result | None:
-    """What the uppermost lower layer that has the path has there."""
+def _find_in_lowers(lowers: Sequence[Path], path: str) -> os.stat_result | None:
+    """Return the path's status in the uppermost lower layer that has it."""
     for lower in lowers:
         if (there := _lstat(lower / path)) is not None:
             return there

@@ -25,7 +25,7 @@ class Decision:
 
 
 def check(policy: RestartSettings, *, auto_remove: bool) -> None:
-    """Raises InvalidArgument in Docker's words."""
+    """Raise InvalidArgument, in Docker's words, for an impossible restart policy."""
     if policy.Name not in _NAMES:
         raise InvalidArgument(f"invalid restart policy: unknown policy '{policy.Name}'")
     if policy.MaximumRetryCount and policy.Name != "on-failure":
@@ -47,7 +47,9 @@ def after_exit(
     last_delay_s: float,
     stopped_by_user: bool,
 ) -> Decision:
-    """What to do when a container has ended. `last_delay_s` is 0 if it wasn't restarted before."""
+    """Decide whether and when to restart an ended container. `last_delay_s` is 0 before its first
+    restart.
+    """
     wanted, reason = _decide(policy, exit_code, restart_count)
     if stopped_by_user:
         return Decision(False, 0.0, "stopped by the user")
@@ -83,7 +85,7 @@ def at_daemon_start(
     restart_count: int,
     stopped_by_user: bool,
 ) -> Decision:
-    """Whether a container that doesn't run is started when the daemon comes up.
+    """Decide whether to start a stopped container when the daemon comes up.
 
     `always` starts again even after a manual stop, `unless-stopped` doesn't; `on-failure` only
     what failed (a reboot counts as that: the container was running and has no exit of its own).

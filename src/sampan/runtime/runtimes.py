@@ -70,14 +70,16 @@ class Runtimes:
             self.fall_back_from_crun(self._crun_fails)
 
     def get(self, name: str) -> OciRuntime:
-        """By name; the empty name is the default."""
+        """Return the runtime of this name, or the default for "". Raises UnknownRuntime."""
         found = self._runtimes.get(name or self.default) or self._stand_ins.get(name)
         if found is None:
             raise UnknownRuntime(name)
         return found
 
     def list(self) -> dict[str, OciRuntime]:
-        """By the names that `--runtime` takes; the outdated one isn't told."""
+        """Return the runtimes by the names that `--runtime` takes, without containerd's outdated
+        name.
+        """
         current = {name: self._stand_ins[name] for name in ("runc", CONTAINERD_NAMES[0])}
         return {**current, **self._runtimes}
 
@@ -91,7 +93,7 @@ class Runtimes:
 
 
 def _locate(runtime: OciRuntime) -> OciRuntime:
-    """A name without folder is looked for in PATH, as with dockerd."""
+    """Return the runtime with its program looked up in PATH, as dockerd does."""
     return replace(runtime, path=shutil.which(runtime.path) or runtime.path)
 
 
@@ -107,7 +109,7 @@ class RuntimeProgram:
         *,
         group: str = "",
     ) -> None:
-        """`group`: that of the containers, if they are to be started."""
+        """Build the command line; `group` is the container's cgroup, which may need systemd."""
         self.name = Path(path).name
         by_systemd = [scopes.RUNTIME_FLAG] if scopes.is_scope(group) else []
         self.argv = [path, *args, *by_systemd, "--root", str(root / self.name)]
@@ -135,18 +137,18 @@ class RuntimeProgram:
 
 
 def version(path: str) -> str:
-    """The version that the program reports, e.g. "1.8.1"; "" if it doesn't run."""
-    words = _introduce(path).split()
+    """Return the version that the program reports, e.g. "1.8.1"; "" if it doesn't run."""
+    words = _ask_version(path).split()
     return words[2] if len(words) > 2 and words[1] == "version" else ""
 
 
 def knows_systemd(path: str) -> bool:
-    """Whether it can have systemd make control groups: crun may be built without."""
-    said = _introduce(path)
+    """Return whether the runtime can have systemd make cgroups; crun may be built without that."""
+    said = _ask_version(path)
     return not said.startswith("crun ") or "+SYSTEMD" in said.split()
 
 
-def _introduce(path: str) -> str:
+def _ask_version(path: str) -> str:
     try:
         done = subprocess.run(
             [path, "--version"],

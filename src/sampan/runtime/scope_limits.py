@@ -15,7 +15,9 @@ _UNTIL_IT_ENDS = "true"
 
 
 def tell_systemd(group: str, limits: Limits) -> None:
-    """Nothing happens for a group that isn't a scope. Raises Internal."""
+    """Set the limits as properties of the group's scope, if systemd made the group. Raises
+    Internal.
+    """
     properties = list_properties(limits) if scopes.is_scope(group) else {}
     if not properties:
         return
@@ -37,7 +39,9 @@ def tell_systemd(group: str, limits: Limits) -> None:
 
 
 def _write(name: str, value: int | bytes) -> Iterator[str]:
-    """As busctl(1) reads it: name, type, value; an array begins with its length."""
+    """Yield a property as arguments of busctl(1): name, type, value; an array begins with its
+    length.
+    """
     if isinstance(value, int):
         yield from (name, "t", str(value))
     else:

@@ -25,12 +25,12 @@ _SHARE_STEP_US = 10_000  # systemd counts processor time in hundredths
 
 
 def list_properties(limits: Limits) -> dict[str, int | bytes]:
-    """Numbers, and sets of processors as their bits."""
+    """Return the limits as systemd's properties: numbers, and bit masks for sets of processors."""
     found: dict[str, int | bytes] = {}
     for name, text in v2_settings(limits).items():
         if name == "cpu.max":
             quota, period = text.split()
-            found["CPUQuotaPerSecUSec"] = _share_us(quota, int(period))
+            found["CPUQuotaPerSecUSec"] = _compute_share_us(quota, int(period))
             found["CPUQuotaPeriodUSec"] = int(period)
         elif name in _SETS:
             found[_SETS[name]] = _encode_set(text)
@@ -40,8 +40,9 @@ def list_properties(limits: Limits) -> dict[str, int | bytes]:
 
 
 def annotate(resources: Mapping[str, Any]) -> dict[str, str]:
-    """The same of `linux.resources`, as crun and runc pass it on. They do so for sets themselves,
-    or else systemd leaves those alone."""
+    """Return the annotations by which crun and runc pass `linux.resources` to systemd, except for
+    sets of processors.
+    """
     memory, cpu = resources.get("memory", {}), resources.get("cpu", {})
     limits = Limits(
         memory_bytes=memory.get("limit"),
@@ -57,8 +58,8 @@ def annotate(resources: Mapping[str, Any]) -> dict[str, str]:
     return {f"org.systemd.property.{name}": f"uint64 {value!r}" for name, value in properties}
 
 
-def _share_us(quota: str, period_us: int) -> int:
-    """Of each second."""
+def _compute_share_us(quota: str, period_us: int) -> int:
+    """Convert a quota to microseconds for each second, rounded up to systemd's steps."""
     if quota == "max":
         return INFINITY
     share = int(quota) * 1_000_000 // period_us
@@ -66,7 +67,7 @@ def _share_us(quota: str, period_us: int) -> int:
 
 
 def _encode_set(text: str) -> bytes:
-    """ "0-2,5" as systemd takes it, the lowest first."""
+    """Encode a list like "0-2,5" as a bit mask, the lowest byte first."""
     bits = 0
     for part in text.split(","):
         first, _, last = part.partition("-")

@@ -23,14 +23,16 @@ _ELF = b"\x7fELF"
 
 
 class SealedPrograms:
-    """Descriptors by program path; they stay open until `close`. Not for several threads."""
+    """A cache of sealed programs by path, open until `close`. Not thread-safe."""
 
     def __init__(self, selinux: Path = SELINUX) -> None:
         self._selinux = selinux
         self._kept: dict[str, tuple[tuple[int, ...], int | None]] = {}
 
     def descriptor(self, path: str) -> int | None:
-        """Of a sealed copy of the program as it is now; None if there can't be one."""
+        """Return the descriptor of a sealed, current copy of crun; None for other programs or on
+        failure.
+        """
         if not Path(path).name.startswith("crun"):  # others may look for what lies beside them
             return None
         try:
@@ -59,7 +61,7 @@ def _seal(path: str) -> int | None:
         program = Path(path).read_bytes()
         if not program.startswith(_ELF):
             return None
-        writable = _memory_file(Path(path).name)
+        writable = _create_memory_file(Path(path).name)
     except OSError:
         return None
     try:
@@ -73,7 +75,7 @@ def _seal(path: str) -> int | None:
         os.close(writable)
 
 
-def _memory_file(name: str) -> int:
+def _create_memory_file(name: str) -> int:
     flags = os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING
     with suppress(OSError):  # EINVAL: an older kernel, where all are executable
         return os.memfd_create(name, flags | _MFD_EXEC)

@@ -39,7 +39,7 @@ log = logging.getLogger(__name__)
 
 @cache
 def default_profile() -> Mapping[str, Any]:
-    """Docker's built-in profile, in Docker's format."""
+    """Return Docker's built-in profile, in Docker's format."""
     text = resources.files("sampan.runtime").joinpath("data/seccomp-default.json").read_bytes()
     profile: dict[str, Any] = json.loads(text)
     return profile
@@ -78,27 +78,27 @@ class _Profile(msgspec.Struct):
 
 
 def parse_profile(text: str) -> Mapping[str, Any]:
-    """A profile that passed `check_profile` once, maybe that of an older version."""
+    """Parse a stored profile without checking it again."""
     profile: dict[str, Any] = json.loads(text)
     return profile
 
 
 def check_profile(text: str) -> None:
-    """A profile given by a client. Raises InvalidArgument."""
+    """Raise InvalidArgument unless the client's text is a profile in Docker's format."""
     try:
         checked = msgspec.json.decode(text, type=_Profile)
     except msgspec.MsgspecError as error:
         raise InvalidArgument(f"Decoding seccomp profile failed: {error}") from error
     if checked.architectures and checked.archMap:
-        raise _contradiction("architectures", "archMap")
+        raise _make_conflict("architectures", "archMap")
     for rule in checked.syscalls or ():
         if rule.name and rule.names:
-            raise _contradiction("name", "names")
+            raise _make_conflict("name", "names")
         if not rule.name and not rule.names:
             raise InvalidArgument("Decoding seccomp profile failed: a rule names no system call")
 
 
-def _contradiction(one: str, other: str) -> InvalidArgument:
+def _make_conflict(one: str, other: str) -> InvalidArgument:
     return InvalidArgument(
         f"both '{one}' and '{other}' are specified in the seccomp profile, "
         f"use either '{one}' or '{other}'"
@@ -112,22 +112,22 @@ def resolve(
     capabilities: Collection[str],
     kernel: tuple[int, int],
 ) -> dict[str, Any]:
-    """The OCI `linux.seccomp` object for a container with `capabilities`."""
+    """Return the OCI `linux.seccomp` object for a container with `capabilities`."""
     short, long = _ARCHITECTURES.get(machine, (machine, ""))
     resolved: dict[str, Any] = {"defaultAction": profile["defaultAction"]}
     for key in _CARRIED_OVER:
         if profile.get(key) is not None:
             resolved[key] = profile[key]
-    resolved["architectures"] = _architectures(profile, long)
+    resolved["architectures"] = _list_architectures(profile, long)
     resolved["syscalls"] = [
-        _plain(rule)
+        _strip_conditions(rule)
         for rule in profile.get("syscalls") or ()
-        if _applies(rule, short, capabilities, kernel)
+        if _is_applicable(rule, short, capabilities, kernel)
     ]
     return resolved
 
 
-def _architectures(profile: Mapping[str, Any], native: str) -> list[str]:
+def _list_architectures(profile: Mapping[str, Any], native: str) -> list[str]:
     if profile.get("architectures"):
         return list(profile["architectures"])
     for entry in profile.get("archMap") or ():
@@ -136,7 +136,7 @@ def _architectures(profile: Mapping[str, Any], native: str) -> list[str]:
     return [native] if native else []
 
 
-def _applies(
+def _is_applicable(
     rule: Mapping[str, Any],
     architecture: str,
     capabilities: Collection[str],
@@ -147,21 +147,21 @@ def _applies(
         return False
     if not all(name in capabilities for name in wanted.get("caps") or ()):
         return False
-    if wanted.get("minKernel") and kernel < _kernel(wanted["minKernel"]):
+    if wanted.get("minKernel") and kernel < _parse_kernel(wanted["minKernel"]):
         return False
     if architecture in (unwanted.get("arches") or ()):
         return False
     if any(name in capabilities for name in unwanted.get("caps") or ()):
         return False
-    return not (unwanted.get("minKernel") and kernel >= _kernel(unwanted["minKernel"]))
+    return not (unwanted.get("minKernel") and kernel >= _parse_kernel(unwanted["minKernel"]))
 
 
-def _kernel(text: str) -> tuple[int, int]:
+def _parse_kernel(text: str) -> tuple[int, int]:
     major, _, minor = text.partition(".")
     return int(major), int(minor or 0)
 
 
-def _plain(rule: Mapping[str, Any]) -> dict[str, Any]:
+def _strip_conditions(rule: Mapping[str, Any]) -> dict[str, Any]:
     names = rule.get("names") or [rule["name"]]
     plain: dict[str, Any] = {"names": list(names), "action": rule["action"]}
     if rule.get("args"):
@@ -172,7 +172,7 @@ def _plain(rule: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class SeccompPrograms:
-    """Compiled profiles of one daemon."""
+    """A cache of the latest compiled profiles."""
 
     def __init__(self) -> None:
         self._program = lru_cache(KEPT_PROFILES)(_compile)
@@ -190,7 +190,9 @@ class SeccompPrograms:
             write_atomic(config, msgspec.json.encode(spec), durable=False)
 
     def annotations(self, profile: dict[str, Any]) -> Mapping[str, str]:
-        """What a bundle for crun says of a resolved profile; empty if it can't be compiled."""
+        """Return the annotation that hands crun the compiled profile; none if it can't be
+        compiled.
+        """
         program = self._program(msgspec.json.encode(profile))
         return {CRUN_ANNOTATION: program} if program else {}
 

@@ -24,14 +24,16 @@ _VALUES: Mapping[str, Callable[[str], bool]] = {
 
 
 class InvalidSecurityOption(InvalidArgument):
-    """dockerd's words; 1: not of the form NAME=VALUE, 2: no such name, or not such a value."""
+    """An error in dockerd's words. `number` is 1 if the form isn't NAME=VALUE, 2 for a wrong name
+    or value.
+    """
 
     def __init__(self, text: str, number: int) -> None:
         super().__init__(f'invalid --security-opt {number}: "{text}"')
 
 
 def check(options: Iterable[str] | None) -> None:
-    """Raises InvalidSecurityOption for what would have no effect."""
+    """Raise InvalidSecurityOption for an option that would have no effect."""
     for text in options or ():
         if text == _SYSTEM_PATHS:
             continue
@@ -43,7 +45,9 @@ def check(options: Iterable[str] | None) -> None:
 
 
 def find(options: Iterable[str] | None, wanted: str) -> str | None:
-    """The value of an option, the last one if there are several; None when it isn't given."""
+    """Return the value of an option, the last one if there are several; None when it isn't
+    given.
+    """
     found = None
     for name, separator, value in map(_split, options or ()):
         if name == wanted:

@@ -13,7 +13,9 @@ class InvalidSignal(InvalidArgument):
 
 
 def parse_signal(text: str) -> int:
-    """ "SIGTERM", "term", "15", "SIGRTMIN+3" -> the number. Raises InvalidSignal."""
+    """Return the number of a signal like "SIGTERM", "term", "15" or "SIGRTMIN+3". Raises
+    InvalidSignal.
+    """
     if text.isdecimal():
         number = int(text)
         if not 1 <= number <= _HIGHEST:
@@ -25,19 +27,19 @@ def parse_signal(text: str) -> int:
     if plus:
         if base != "SIGRTMIN" or not offset.isdecimal():
             raise InvalidSignal(text)
-        return _real_time(signal.SIGRTMIN + int(offset), text)
+        return _check_real_time(signal.SIGRTMIN + int(offset), text)
     base, minus, offset = name.partition("-")
     if minus:
         if base != "SIGRTMAX" or not offset.isdecimal():
             raise InvalidSignal(text)
-        return _real_time(signal.SIGRTMAX - int(offset), text)
+        return _check_real_time(signal.SIGRTMAX - int(offset), text)
     try:
         return int(signal.Signals[name])
     except KeyError:
         raise InvalidSignal(text) from None
 
 
-def _real_time(number: int, text: str) -> int:
+def _check_real_time(number: int, text: str) -> int:
     if not signal.SIGRTMIN <= number <= signal.SIGRTMAX:
         raise InvalidSignal(text)
     return number

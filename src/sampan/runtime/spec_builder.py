@@ -1,4 +1,4 @@
-"""From what a container is to be, the OCI runtime specification of it. Pure.
+"""Build a container's OCI runtime specification. Pure.
 
 `SpecInput` is complete: paths exist already, users and devices are looked up, names are resolved.
 The defaults (mounts, masked paths, capabilities, device rules, sysctls, open files) are Docker's,
@@ -43,8 +43,9 @@ class SpecMount:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SpecNamespaces:
-    """Each is "" (a new one), "host" (none) or the path of an existing one; `user` is one of the
-    latter two."""
+    """A container's namespaces: each is "" (new), "host" or the path of an existing one; `user` is
+    never new.
+    """
 
     network: str = PRIVATE
     pid: str = PRIVATE
@@ -86,22 +87,22 @@ class SpecInput:
 
 @cache
 def defaults() -> Mapping[str, Any]:
-    """Docker's defaults; treat as read-only."""
+    """Return Docker's default mounts, capabilities and limits; treat them as read-only."""
     text = package_files.files("sampan.runtime").joinpath("data/defaults.json").read_bytes()
     found: dict[str, Any] = json.loads(text)
     return found
 
 
 def build_spec(wanted: SpecInput) -> dict[str, Any]:
-    """The whole config.json."""
+    """Return the whole config.json."""
     if wanted.namespaces.pid != PRIVATE:  # it would not be the first process
         wanted = replace(wanted, init_path="")
     spec: dict[str, Any] = {
         "ociVersion": OCI_VERSION,
         "process": build_process(wanted),
         "root": {"path": wanted.rootfs, "readonly": wanted.host.ReadonlyRootfs},
-        "mounts": _mounts(wanted),
-        "linux": _linux(wanted),
+        "mounts": _build_mounts(wanted),
+        "linux": _build_linux(wanted),
     }
     if wanted.hostname and wanted.namespaces.uts == PRIVATE:
         spec["hostname"] = wanted.hostname
@@ -114,7 +115,7 @@ def build_spec(wanted: SpecInput) -> dict[str, Any]:
 
 
 def build_process(wanted: SpecInput) -> dict[str, Any]:
-    """The `process` member: the container's own process (an exec starts from a copy)."""
+    """Return the spec's `process` member; an exec starts from a copy of it."""
     args = list(wanted.args)
     if wanted.init_path:
         args = [*defaults()["init_argv_prefix"], *args]
@@ -135,16 +136,17 @@ def build_process(wanted: SpecInput) -> dict[str, Any]:
     }
     if wanted.apparmor:
         process["apparmorProfile"] = wanted.apparmor
-    process["rlimits"] = limits.rlimits(_ulimits(wanted), wanted.facts)
+    process["rlimits"] = limits.rlimits(_merge_ulimits(wanted), wanted.facts)
     if wanted.terminal and all(wanted.console_size):
         rows, columns = wanted.console_size
         process["consoleSize"] = {"height": rows, "width": columns}
     return process
 
 
-def _ulimits(wanted: SpecInput) -> Iterable[Ulimit]:
-    """Open files always: a container would have the daemon's limit otherwise, which is high, and
-    programs that close or count every possible file then take minutes."""
+def _merge_ulimits(wanted: SpecInput) -> Iterable[Ulimit]:
+    """Merge built-in, daemon and container ulimits. Open files are always limited: under the
+    daemon's high limit, programs that close every possible file take minutes.
+    """
     found = {limit.Name: limit for limit in limits.default_ulimits(defaults(), wanted.facts)}
     found.update({limit.Name: limit for limit in wanted.default_ulimits})
     found.update({limit.Name: limit for limit in wanted.host.Ulimits or ()})
@@ -152,7 +154,7 @@ def _ulimits(wanted: SpecInput) -> Iterable[Ulimit]:
 
 
 def given_capabilities(host: HostSettings, facts: HostFacts) -> list[str]:
-    """What a container of these settings gets; also decides parts of its seccomp profile."""
+    """Return the capabilities that a container with these settings gets."""
     return limits.capabilities(host, facts, defaults()["capabilities"])
 
 
@@ -166,7 +168,7 @@ def capability_sets(names: list[str]) -> dict[str, list[str]]:
     }
 
 
-def _mounts(wanted: SpecInput) -> list[dict[str, Any]]:
+def _build_mounts(wanted: SpecInput) -> list[dict[str, Any]]:
     taken = {mount.destination.rstrip("/") or "/" for mount in wanted.mounts}
     found = []
     for mount in defaults()["mounts"]:
@@ -177,17 +179,17 @@ def _mounts(wanted: SpecInput) -> list[dict[str, Any]]:
             continue  # the host's own; programs have their queues without it
         if place == "/dev/shm":  # noqa: S108 - a mount point inside the container
             if wanted.shm_path != "none":
-                found.append(_shm(wanted, mount))
+                found.append(_build_shm(wanted, mount))
             continue
-        found.append(_default(wanted, mount))
+        found.append(_adjust_default(wanted, mount))
     if wanted.init_path:
         options = ("bind", "ro", "rprivate")
         target = defaults()["init_path"]
-        found.append(_entry(SpecMount("bind", wanted.init_path, target, options)))
-    return [*found, *map(_entry, wanted.mounts)]
+        found.append(_render_mount(SpecMount("bind", wanted.init_path, target, options)))
+    return [*found, *map(_render_mount, wanted.mounts)]
 
 
-def _default(wanted: SpecInput, mount: Mapping[str, Any]) -> dict[str, Any]:
+def _adjust_default(wanted: SpecInput, mount: Mapping[str, Any]) -> dict[str, Any]:
     host, options = wanted.host, list(mount["options"])
     writable = host.Privileged
     if mount["type"] == "cgroup":
@@ -199,16 +201,16 @@ def _default(wanted: SpecInput, mount: Mapping[str, Any]) -> dict[str, Any]:
     return {**mount, "options": options}
 
 
-def _shm(wanted: SpecInput, mount: Mapping[str, Any]) -> dict[str, Any]:
+def _build_shm(wanted: SpecInput, mount: Mapping[str, Any]) -> dict[str, Any]:
     place = mount["destination"]
     if wanted.shm_path:
-        return _entry(SpecMount("bind", wanted.shm_path, place, ("rbind", "rprivate")))
+        return _render_mount(SpecMount("bind", wanted.shm_path, place, ("rbind", "rprivate")))
     size = wanted.host.ShmSize or defaults()["shm_size_bytes"]
     options = [option for option in mount["options"] if not option.startswith("size=")]
     return {**mount, "options": [*options, f"size={size}"]}
 
 
-def _entry(mount: SpecMount) -> dict[str, Any]:
+def _render_mount(mount: SpecMount) -> dict[str, Any]:
     return {
         "destination": mount.destination,
         "type": mount.type,
@@ -217,33 +219,33 @@ def _entry(mount: SpecMount) -> dict[str, Any]:
     }
 
 
-def _linux(wanted: SpecInput) -> dict[str, Any]:
+def _build_linux(wanted: SpecInput) -> dict[str, Any]:
     host = wanted.host
     linux: dict[str, Any] = {
         "cgroupsPath": scopes.runtime_name(wanted.cgroup_path),
-        "namespaces": _namespaces(wanted.namespaces),
-        "resources": _resources(wanted),
-        "devices": [_device_node(device) for device in wanted.devices],
+        "namespaces": _build_namespaces(wanted.namespaces),
+        "resources": _build_resources(wanted),
+        "devices": [_render_device(device) for device in wanted.devices],
         "maskedPaths": _choose_masked(wanted),
-        "readonlyPaths": _readonly(host),
+        "readonlyPaths": _choose_readonly(host),
     }
     if wanted.ids:
-        linux["uidMappings"] = _id_ranges(wanted.ids.uids)
-        linux["gidMappings"] = _id_ranges(wanted.ids.gids)
-    if sysctls := _sysctls(wanted):
+        linux["uidMappings"] = _render_id_ranges(wanted.ids.uids)
+        linux["gidMappings"] = _render_id_ranges(wanted.ids.gids)
+    if sysctls := _build_sysctls(wanted):
         linux["sysctl"] = sysctls
     if wanted.seccomp is not None:
         linux["seccomp"] = wanted.seccomp
-    if propagation := _root_propagation(wanted.mounts):
+    if propagation := _choose_propagation(wanted.mounts):
         linux["rootfsPropagation"] = propagation
     return linux
 
 
-def _id_ranges(ranges: Iterable[IdRange]) -> list[dict[str, int]]:
+def _render_id_ranges(ranges: Iterable[IdRange]) -> list[dict[str, int]]:
     return [{"containerID": one.inside, "hostID": one.outside, "size": one.count} for one in ranges]
 
 
-def _namespaces(namespaces: SpecNamespaces) -> list[dict[str, str]]:
+def _build_namespaces(namespaces: SpecNamespaces) -> list[dict[str, str]]:
     found = [{"type": "mount"}]
     for kind in ("user", "network", "uts", "pid", "ipc", "cgroup"):
         place = getattr(namespaces, kind)
@@ -253,7 +255,7 @@ def _namespaces(namespaces: SpecNamespaces) -> list[dict[str, str]]:
     return found
 
 
-def _resources(wanted: SpecInput) -> dict[str, Any]:
+def _build_resources(wanted: SpecInput) -> dict[str, Any]:
     found = limits.resources(wanted.host, wanted.facts)
     devices = {
         name: limits
@@ -262,11 +264,11 @@ def _resources(wanted: SpecInput) -> dict[str, Any]:
     }
     if devices:
         found["blockIO"] = {**found.get("blockIO", {}), **devices}
-    found["devices"] = _device_rules(wanted)
+    found["devices"] = _build_device_rules(wanted)
     return found
 
 
-def _device_rules(wanted: SpecInput) -> list[dict[str, Any]]:
+def _build_device_rules(wanted: SpecInput) -> list[dict[str, Any]]:
     if wanted.host.Privileged:
         return [{"allow": True, "access": "rwm"}]
     rules = [dict(rule) for rule in defaults()["device_cgroup"]]
@@ -280,11 +282,11 @@ def _device_rules(wanted: SpecInput) -> list[dict[str, Any]]:
         }
         for device in wanted.devices
     ]
-    return [*rules, *map(_device_rule, wanted.host.DeviceCgroupRules or ())]
+    return [*rules, *map(_parse_device_rule, wanted.host.DeviceCgroupRules or ())]
 
 
-def _device_rule(text: str) -> dict[str, Any]:
-    """ "c 10:* rwm", checked by limits.check."""
+def _parse_device_rule(text: str) -> dict[str, Any]:
+    """Convert a rule like "c 10:* rwm", already checked, to OCI's form."""
     kind, numbers, access = text.split(" ")
     major, _, minor = numbers.partition(":")
     rule: dict[str, Any] = {"allow": True, "type": kind, "access": access}
@@ -294,7 +296,7 @@ def _device_rule(text: str) -> dict[str, Any]:
     return rule
 
 
-def _device_node(device: Device) -> dict[str, Any]:
+def _render_device(device: Device) -> dict[str, Any]:
     return {
         "path": device.path,
         "type": device.kind,
@@ -314,13 +316,13 @@ def _choose_masked(wanted: SpecInput) -> list[str]:
     return [*defaults()["masked_paths"], *wanted.facts.thermal_paths]
 
 
-def _readonly(host: HostSettings) -> list[str]:
+def _choose_readonly(host: HostSettings) -> list[str]:
     if host.Privileged:
         return []
     return list(defaults()["readonly_paths"] if host.ReadonlyPaths is None else host.ReadonlyPaths)
 
 
-def _sysctls(wanted: SpecInput) -> dict[str, str]:
+def _build_sysctls(wanted: SpecInput) -> dict[str, str]:
     found = dict(defaults()["sysctls"]) if wanted.namespaces.network != HOST else {}
     if wanted.ids and _PING_GROUPS in found:
         found[_PING_GROUPS] = f"0 {wanted.ids.last_gid}"  # others don't exist there
@@ -330,8 +332,8 @@ def _sysctls(wanted: SpecInput) -> dict[str, str]:
     return found
 
 
-def _root_propagation(mounts: tuple[SpecMount, ...]) -> str:
-    """A mount can be shared or slave only if the root's own propagation lets it."""
+def _choose_propagation(mounts: tuple[SpecMount, ...]) -> str:
+    """Return the propagation that the root needs so that mounts can be shared or slave."""
     options = {option for mount in mounts for option in mount.options}
     if options & {"shared", "rshared"}:
         return "shared"

@@ -34,7 +34,7 @@ def derive(
     removing: bool,
     dead: bool,
 ) -> ContainerState:
-    """The state that the facts amount to."""
+    """Return a container's state from the facts of its record."""
     if dead:
         return ContainerState.DEAD
     if removing:

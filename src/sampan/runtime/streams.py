@@ -12,7 +12,7 @@ READ_BYTES = 256 << 10  # more than a socket holds
 
 
 class TaskStream:
-    """Owns a connection that the monitor has accepted. One reader and one writer at a time."""
+    """A connection to a process's streams through its monitor, for one reader and one writer."""
 
     def __init__(self, sock: socket.socket) -> None:
         self._sock = sock
@@ -20,7 +20,7 @@ class TaskStream:
         self._closed = False
 
     async def read(self, limit: int = READ_BYTES) -> bytes:
-        """The next output (8-byte frames unless there's a terminal); b"" at the end."""
+        """Return the next output (8-byte frames unless there's a terminal); b"" at the end."""
         if self._closed:
             return b""
         self._reading = True
@@ -34,13 +34,15 @@ class TaskStream:
                 self._sock.close()
 
     async def write(self, data: bytes) -> None:
-        """Stdin; waits while the process doesn't read. Dropped when the process is gone."""
+        """Write to stdin, waiting while the process doesn't read. Drops the data if the process is
+        gone.
+        """
         if not self._closed:
             with contextlib.suppress(OSError):
                 await asyncio.get_running_loop().sock_sendall(self._sock, data)
 
     def close_stdin(self) -> None:
-        """No more stdin; output goes on."""
+        """End the process's stdin; its output goes on."""
         with contextlib.suppress(OSError):
             self._sock.shutdown(socket.SHUT_WR)
 

@@ -18,7 +18,7 @@ _CREDENTIALS = struct.Struct("3i")  # struct ucred: pid, uid, gid
 
 
 async def end_monitor(state_dir: Path) -> None:
-    """Idempotent. A process that waits for a disk ends as soon as the kernel lets it."""
+    """Kill the monitor of `state_dir` and all its descendants, if there is one."""
     try:
         sock = await connect(state_dir)
     except MonitorGone:
@@ -26,22 +26,22 @@ async def end_monitor(state_dir: Path) -> None:
     with sock:  # who listens is who called listen(2)
         raw = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     pid = _CREDENTIALS.unpack(raw)[0]
-    if _works_in(pid, state_dir):
-        for one in [pid, *_descendants(pid)]:
+    if _is_working_in(pid, state_dir):
+        for one in [pid, *_list_descendants(pid)]:
             with suppress(ProcessLookupError):
                 os.kill(one, signal.SIGKILL)
 
 
-def _works_in(pid: int, state_dir: Path) -> bool:
+def _is_working_in(pid: int, state_dir: Path) -> bool:
     try:
         return Path(f"/proc/{pid}/cwd").samefile(state_dir)
     except OSError:
         return False
 
 
-def _descendants(pid: int) -> list[int]:
+def _list_descendants(pid: int) -> list[int]:
     try:
         children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
     except OSError:
         return []
-    return [one for child in map(int, children) for one in (child, *_descendants(child))]
+    return [one for child in map(int, children) for one in (child, *_list_descendants(child))]

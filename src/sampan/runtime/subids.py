@@ -45,31 +45,36 @@ class NoSuchAccount(NotFound):
 
 
 def find_ids(text: str, make_user: MakeUser, etc: Path = ETC) -> IdMap | None:
-    """None for "" and root. Raises InvalidArgument and NotFound; blocks."""
+    """Return the id mapping that a `userns-remap` setting means; None for "" and root. May create
+    the user dockremap and its ranges. Blocks. Raises InvalidArgument and NotFound.
+    """
     if chosen := _RANGE.fullmatch(text):
-        return _between(text, int(chosen[1]), int(chosen[2]))
+        return _map_range(text, int(chosen[1]), int(chosen[2]))
     user, colon, group = text.partition(":")
     if ":" in group or bool(colon) != bool(group) or (colon and not user):
         raise InvalidArgument(f'Invalid user/group specification in --userns-remap: "{text}"')
     if not user:
         return None
-    names = _default_names(make_user, etc) if user == DEFAULT else _user_names(user)
+    names = _ensure_default_user(make_user, etc) if user == DEFAULT else _list_user_names(user)
     if names[0] == "root":
         return None
-    groups = _group_names(group) if group else []
-    uids = _ranges(etc / "subuid", [names])
-    gids = _ranges(etc / "subgid", [names, groups])
+    groups = _list_group_names(group) if group else []
+    uids = _read_ranges(etc / "subuid", [names])
+    gids = _read_ranges(etc / "subgid", [names, groups])
     return IdMap(uids, gids)
 
 
 def ids_of_root(uid: int, gid: int, etc: Path = ETC) -> IdMap:
-    """All ranges of whom the one that begins with `uid` belongs to; the usual one if the files
-    don't say."""
+    """Return the mapping whose root is `uid` and `gid`: all ranges of their owner, or 65536 ids
+    from there.
+    """
     found = []
     for name, first in (("subuid", uid), ("subgid", gid)):
-        owners = [owner for owner, start, _ in _rows(etc / name) if start == first]
+        owners = [owner for owner, start, _ in _read_rows(etc / name) if start == first]
         try:
-            found.append(_ranges(etc / name, [_user_names(owners[0])]) if owners else None)
+            found.append(
+                _read_ranges(etc / name, [_list_user_names(owners[0])]) if owners else None
+            )
         except NotFound:
             found.append(None)
     usual = [(IdRange(0, first, USUAL_COUNT),) for first in (uid, gid)]
@@ -77,13 +82,15 @@ def ids_of_root(uid: int, gid: int, etc: Path = ETC) -> IdMap:
 
 
 def check(text: str, etc: Path = ETC) -> None:
-    """As `find_ids`, but makes nothing."""
+    """Check a `userns-remap` setting without creating anything. Raises InvalidArgument and
+    NotFound.
+    """
     if text != DEFAULT:
         find_ids(text, lambda _: None, etc)
 
 
 def warnings(ids: IdMap) -> list[str]:
-    """What images will miss."""
+    """Return warnings if the mapping has fewer users or groups than images expect."""
     found = []
     for kind, ranges in (("users", ids.uids), ("groups", ids.gids)):
         count = sum(one.count for one in ranges)
@@ -95,32 +102,32 @@ def warnings(ids: IdMap) -> list[str]:
     return found
 
 
-def _between(text: str, first: int, last: int) -> IdMap:
+def _map_range(text: str, first: int, last: int) -> IdMap:
     if not 0 < first <= last <= _LAST:
         raise InvalidArgument(f"userns-remap: {text} is no range of users above 0")
     ranges = (IdRange(0, first, last - first + 1),)
     return IdMap(ranges, ranges)
 
 
-def _exists(user: str) -> bool:
+def _has_account(user: str) -> bool:
     with suppress(KeyError):
         return bool(pwd.getpwnam(user))
     return False
 
 
-def _default_names(make_user: MakeUser, etc: Path) -> list[str]:
-    """Of Docker's user for this, who has ranges afterwards."""
-    known = _exists(DEFAULT_USER)
+def _ensure_default_user(make_user: MakeUser, etc: Path) -> list[str]:
+    """Create the user dockremap and its ranges if they are missing, and return its names."""
+    known = _has_account(DEFAULT_USER)
     if not known:
         make_user(DEFAULT_USER)
-    names = _user_names(DEFAULT_USER) if known else [DEFAULT_USER]
+    names = _list_user_names(DEFAULT_USER) if known else [DEFAULT_USER]
     for file in ("subuid", "subgid"):
         _ensure_range(etc / file, names)
     return names
 
 
-def _user_names(text: str) -> list[str]:
-    """As the files may call it: by name, and by number."""
+def _list_user_names(text: str) -> list[str]:
+    """Return the user's name and number, by either of which /etc/subuid may call the user."""
     try:
         found = pwd.getpwuid(int(text)) if text.isdecimal() else pwd.getpwnam(text)
     except (KeyError, OverflowError):
@@ -130,7 +137,7 @@ def _user_names(text: str) -> list[str]:
     return [found.pw_name, str(found.pw_uid)]
 
 
-def _group_names(text: str) -> list[str]:
+def _list_group_names(text: str) -> list[str]:
     try:
         found = grp.getgrgid(int(text)) if text.isdecimal() else grp.getgrnam(text)
     except (KeyError, OverflowError):
@@ -138,9 +145,9 @@ def _group_names(text: str) -> list[str]:
     return [found.gr_name, str(found.gr_gid)]
 
 
-def _ranges(file: Path, owners: Sequence[Sequence[str]]) -> tuple[IdRange, ...]:
-    """Of the first of `owners`, each known by several names, that has any."""
-    rows = _rows(file)
+def _read_ranges(file: Path, owners: Sequence[Sequence[str]]) -> tuple[IdRange, ...]:
+    """Return the ranges of the first owner that has any; each owner has several names."""
+    rows = _read_rows(file)
     for names in owners:
         found: list[IdRange] = []
         for name, first, count in rows:
@@ -152,8 +159,8 @@ def _ranges(file: Path, owners: Sequence[Sequence[str]]) -> tuple[IdRange, ...]:
     raise NoSubordinateIds(file, owners[0][0])
 
 
-def _rows(file: Path) -> list[tuple[str, int, int]]:
-    """(name, first, count). What isn't of that form counts as a comment, as for other programs."""
+def _read_rows(file: Path) -> list[tuple[str, int, int]]:
+    """Return (name, first, count) for each line; skip malformed lines, as other programs do."""
     try:
         text = file.read_text("utf-8-sig", errors="replace")
     except FileNotFoundError:
@@ -167,8 +174,8 @@ def _rows(file: Path) -> list[tuple[str, int, int]]:
 
 
 def _ensure_range(file: Path, names: Sequence[str]) -> None:
-    """The first one above all others, if the user has none."""
-    rows = _rows(file)
+    """Append a range above all others to the file, unless the user has one."""
+    rows = _read_rows(file)
     if any(name in names for name, _, _ in rows):
         return
     first = max([FIRST, *(start + count for _, start, count in rows)])

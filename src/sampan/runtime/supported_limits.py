@@ -79,7 +79,7 @@ _WARNINGS: Mapping[str, str] = {
 
 
 def discard(wanted: R, unsupported: Collection[str]) -> tuple[R, list[str]]:
-    """What can be set, and dockerd's warnings for the rest. Pure."""
+    """Return the limits without the unsupported ones, and dockerd's warnings for those. Pure."""
     neutral = Resources()
     gone = [name for name in _V1_FILES if name in unsupported and getattr(wanted, name)]
     if not gone:
@@ -92,21 +92,23 @@ def discard(wanted: R, unsupported: Collection[str]) -> tuple[R, list[str]]:
 
 
 def find_unsupported(layout: CgroupLayout, blocks: Path = Path("/sys/block")) -> frozenset[str]:
-    """Fields of Resources that can't have an effect here."""
+    """Return the fields of Resources that can't have an effect on this machine."""
     if layout.version is Version.V2:
-        return _unsupported_on_v2(layout, blocks)
+        return _find_unsupported_on_v2(layout, blocks)
     return frozenset(name for name, file in _V1_FILES.items() if not _has_v1(layout, file))
 
 
 def _has_v1(layout: CgroupLayout, file: str) -> bool:
-    """A name without dot is a controller's, whose root group has no file for the limit."""
+    """Return whether version 1 has the setting; a name without a dot means a whole controller."""
     controller, dot, _ = file.partition(".")
     folder = layout.folder("/", controller)
     return folder is not None and (not dot or (folder / file).exists())
 
 
-def _unsupported_on_v2(layout: CgroupLayout, blocks: Path) -> frozenset[str]:
-    """Weights of devices need the scheduler bfq, one for all of them that or the cost model."""
+def _find_unsupported_on_v2(layout: CgroupLayout, blocks: Path) -> frozenset[str]:
+    """Return the fields that version 2 lacks here. I/O weights need the scheduler bfq or the cost
+    model.
+    """
     found = {name for name, file in _V1_FILES.items() if not _has_v2(layout, file)}
     found.update(_NEVER_ON_V2)
     if not any("bfq" in path.read_text() for path in blocks.glob("*/queue/scheduler")):

@@ -7,7 +7,7 @@ from sampan.errors import Unavailable
 
 
 def make_system_user(name: str) -> None:
-    """With a group of that name. Blocks. Raises Unavailable."""
+    """Create a system user and a group of that name. Blocks. Raises Unavailable."""
     if shutil.which("useradd"):
         commands = [["useradd", "--system", "--user-group", "--shell", "/bin/false", name]]
     else:

@@ -66,7 +66,7 @@ class Task:
         self.id = spec.id
         self.pid = 0
         self.started_ns = 0
-        self.control = ControlConnection(self._event, self._lost)
+        self.control = ControlConnection(self._on_event, self._on_lost)
         self.program = program
         self._workers = workers
         self._warmth = warmth
@@ -86,7 +86,7 @@ class Task:
     # -- for TaskService
 
     async def await_ready(self) -> None:
-        """The monitor listens. Raises Internal with its traceback when it failed."""
+        """Wait until the monitor listens. Raises Internal with its traceback if it failed."""
         try:
             async with asyncio.timeout(READY_S):
                 await asyncio.shield(self._ready)
@@ -97,24 +97,26 @@ class Task:
 
     def take_over(self, facts: dict[str, Any]) -> None:
         """Take over a running container from what its monitor says."""
-        self._is_running(facts)
+        self._note_running(facts)
 
     def take_over_silent(self, facts: dict[str, Any], answer: Awaitable[dict[str, Any]]) -> None:
         """Take over a running container whose monitor doesn't say anything yet."""
         log.warning(fields("monitor silent", id=self.id, pid=facts["pid"]))
-        self.control.is_silent()
-        self._is_running(facts)
+        self.control.mark_silent()
+        self._note_running(facts)
         self._waking = asyncio.get_running_loop().create_task(self._wake(answer))
 
     async def _wake(self, answer: Awaitable[dict[str, Any]]) -> None:
-        with contextlib.suppress(MonitorGone):  # `_lost` goes on then
+        with contextlib.suppress(MonitorGone):  # `_on_lost` goes on then
             facts = await answer
             log.info(fields("monitor answers again", id=self.id, state=facts["state"]))
             if facts["exit"] is not None:
                 self._learn_exit(facts["exit"])
 
     async def await_gone(self, facts: dict[str, Any]) -> None:
-        """An ended task's runtime state and cgroup are removed, or the monitor has ended."""
+        """Wait up to `GONE_S` until the monitor has removed an ended task's runtime state and
+        cgroup.
+        """
         if facts["state"] != "gone":
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(GONE_S):
@@ -128,13 +130,13 @@ class Task:
         try:
             with self._warmth.kept():
                 facts = await self.control.call("launch")
-            self._is_running(facts)
+            self._note_running(facts)
             before_ns, between_ns, after_ns = facts["moments_ns"]
             note("start.runtime create", before_ns / 1e9, between_ns / 1e9)
             note("start.runtime start", between_ns / 1e9, after_ns / 1e9)
         except MonitorRefused as error:
             raise launch_failed(
-                error.message, runtime=self.program.name, command=self._command()
+                error.message, runtime=self.program.name, command=self._read_command()
             ) from error
         except MonitorGone:
             self._is_stuck = True  # unless it ended, which is seen when it's to be ended
@@ -165,7 +167,7 @@ class Task:
         await self.control.call("resize", rows=rows, columns=columns)
 
     async def pause(self, *, held: bool = False) -> None:
-        """`held`: no longer than this daemon lives."""
+        """Freeze the container; with `held` it thaws when this daemon ends."""
         await self.control.call("pause", **({"held": True} if held else {}))
 
     async def resume(self) -> None:
@@ -220,7 +222,7 @@ class Task:
         return TaskStream(sock)
 
     def expect_exec(self) -> None:
-        """May be called some milliseconds before one."""
+        """Prepare the kernel for an exec that follows in some milliseconds (see warmth.py)."""
         self._warmth.expect_moves()
 
     async def exec(self, spec: ExecSpec) -> ExecTask:
@@ -246,7 +248,7 @@ class Task:
                             make_root, self.spec.state_dir, crun_state, spec.terminal_owner
                         )
                     )
-                pid = self._exec_pid(spec, await request_line(sock, request))
+                pid = self._read_exec_pid(spec, await request_line(sock, request))
         except BaseException:
             self._exec_exits.pop(spec.id, None)
             sock.close()
@@ -258,7 +260,7 @@ class Task:
     async def _call(self, op: str, **arguments: Any) -> object:
         return await self.control.call(op, **arguments)
 
-    def _exec_pid(self, spec: ExecSpec, answer: dict[str, Any]) -> int:
+    def _read_exec_pid(self, spec: ExecSpec, answer: dict[str, Any]) -> int:
         if "is not running" in answer.get("error", ""):  # the monitor's and crun's words
             raise MonitorGone(answer["error"])
         if "error" in answer:
@@ -272,7 +274,7 @@ class Task:
 
     # -- what the monitor says
 
-    def _event(self, event: dict[str, Any]) -> None:
+    def _on_event(self, event: dict[str, Any]) -> None:
         match event["event"]:
             case "ready":
                 _resolve(self._ready, None)
@@ -291,8 +293,8 @@ class Task:
                 if (future := self._exec_exits.pop(event["id"], None)) is not None:
                     _resolve(future, event["code"])
 
-    def _lost(self) -> None:
-        """The control connection ended: the monitor is done, was killed, or we let go."""
+    def _on_lost(self) -> None:
+        """Handle the end of the control connection: recover if the container should still run."""
         if not self._ready.done():
             self._ready.set_exception(MonitorGone("the monitor ended"))
             self._ready.exception()  # seen: of an adopted task nobody awaits it
@@ -303,7 +305,7 @@ class Task:
         _resolve(self._gone, None)
         self._end_execs()
 
-    def _is_running(self, facts: dict[str, Any]) -> None:
+    def _note_running(self, facts: dict[str, Any]) -> None:
         self.pid = facts["pid"]
         self.started_ns = facts["started_ns"]
         with contextlib.suppress(ProcessLookupError):
@@ -323,7 +325,7 @@ class Task:
             await self._bury()
 
     async def _reconnect(self) -> bool:
-        """Whether the monitor is still there: it was only the connection that ended."""
+        """Connect to the monitor again; return False if it is gone."""
         try:
             sock = await connect(self.spec.state_dir)
         except MonitorGone:
@@ -332,14 +334,16 @@ class Task:
         if self.control.closing:
             sock.close()
             return True
-        control = ControlConnection(self._event, self._lost)
+        control = ControlConnection(self._on_event, self._on_lost)
         await control.open(sock, greet=True)
         self.control = control
         self._waking = asyncio.get_running_loop().create_task(self._wake(control.ask_state()))
         return True
 
     async def _end_silent(self) -> None:
-        """The container was killed, and its monitor may never say so."""
+        """Wait for a killed container's end; if its monitor doesn't report it, kill the monitor
+        too.
+        """
         assert self._pidfd is not None
         await self._pidfd.wait()
         with contextlib.suppress(TimeoutError):
@@ -351,7 +355,7 @@ class Task:
             await self._bury()
 
     async def _bury(self) -> None:
-        """The monitor was killed: its container can't go on without stdio, log and parent."""
+        """Kill a container whose monitor is gone, and record its end in the monitor's place."""
         log.error(fields("monitor gone, killing its container", id=self.id, pid=self.pid))
         recorded = read_exit(self.spec)
         if recorded is None:
@@ -367,14 +371,14 @@ class Task:
         _resolve(self._gone, None)
 
     async def _delete_state(self) -> None:
-        """The runtime's. One that hangs doesn't keep the end from those who wait for it."""
+        """Delete the container in the OCI runtime; if that hangs, leave it to `delete`."""
         try:
             await self.program.delete(self.id)
         except subprocess.TimeoutExpired:
             self._is_stuck = True  # `delete` tries again
             log.warning(fields("runtime delete hangs", id=self.id))
 
-    def _command(self) -> str:
+    def _read_command(self) -> str:
         try:
             config = json.loads((self.spec.bundle / "config.json").read_bytes())
             return str(config["process"]["args"][0])

@@ -1,4 +1,4 @@
-"""The words of tasks: what to run, how it ended, why it couldn't start."""
+"""The specifications of tasks and execs, and the records of their ends."""
 
 from pathlib import Path
 from typing import Any
@@ -9,7 +9,7 @@ from sampan.lib.dataclass import dataclass, field
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogTarget:
-    """Where and how a monitor writes the json-file log."""
+    """The path and rotation of a json-file log that a monitor writes."""
 
     path: Path
     max_size_bytes: int | None = None  # None: never rotated

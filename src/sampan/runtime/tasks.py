@@ -71,7 +71,7 @@ log = logging.getLogger(__name__)
 
 
 class TaskService:
-    """Creates and adopts tasks. Owns the zygote between `start` and `close`.
+    """The service that creates and adopts tasks. It owns the zygote between `start` and `close`.
 
     `monitors` is the control group that monitors live in, "" for this process's own.
     `log_queues` is the folder in which the lines of remote log drivers wait; by default in `root`.
@@ -120,11 +120,13 @@ class TaskService:
         self._sealed.close()
 
     def warm_up(self) -> None:
-        """A container or an exec is to be expected (warmth.py)."""
+        """Prepare the kernel for a container or an exec that is about to start (see warmth.py)."""
         self._warmth.expect_moves()
 
     async def create(self, spec: TaskSpec) -> Task:
-        """A monitor for `spec`: attach and launch are possible, nothing runs yet."""
+        """Start a monitor for `spec` and wait until it listens; the container isn't launched
+        yet.
+        """
         task = await self.begin(spec)
         try:
             await task.await_ready()
@@ -135,11 +137,13 @@ class TaskService:
         return task
 
     async def begin(self, spec: TaskSpec) -> Task:
-        """As `create`, for those who have work to do before they `await_ready`."""
+        """Start a monitor for `spec` without waiting; the caller calls `await_ready` on the
+        task.
+        """
         self.warm_up()
         if isinstance(spec.log, RemoteLog):
             self._log_sender.ensure()
-        task = self._task(spec)
+        task = self._make_task(spec)
         try:
             await self._workers.run(self._prepare, spec, task.program)
             program = self._sealed.descriptor(spec.runtime_path)
@@ -150,7 +154,7 @@ class TaskService:
         return task
 
     def _prepare(self, spec: TaskSpec, program: RuntimeProgram) -> None:
-        """The folder that the monitor finds."""
+        """Create or empty the state folder, and write the monitor's task.json."""
         try:
             spec.state_dir.mkdir(parents=True, mode=0o700)
         except FileExistsError:
@@ -158,17 +162,18 @@ class TaskService:
             config = spec.bundle / "config.json"  # a caller may also write it before the launch
             if program.name.startswith("crun") and config.exists():
                 self._programs.annotate(config)
-        files.write(f"{spec.state_dir}/task.json", self._task_file(spec, program))
+        files.write(f"{spec.state_dir}/task.json", self._render_task_file(spec, program))
 
     async def adopt(self, task_id: str, spec: TaskSpec) -> Task | ExitStatus | None:
-        """After a daemon's restart: the running task, or how it ended, or None (never launched).
+        """Find a task after the daemon's restart: return it if it runs, else its exit status, or
+        None if it was never launched.
 
         An ended task's folder stays, so that the status isn't lost before the caller has kept
         it; `discard` removes it.
         """
         if not spec.state_dir.exists():
             return None
-        spec = _as_begun(spec)
+        spec = _restore_cgroup(spec)
         task = await self._reach(spec)
         if task is not None:
             return task
@@ -183,15 +188,17 @@ class TaskService:
             shutil.rmtree(spec.state_dir, ignore_errors=True)
 
     async def _reach(self, spec: TaskSpec) -> Task | None:
-        """The task through its living monitor; None when that's gone or has nothing running."""
+        """Return the running task through its monitor; None if the monitor is gone or nothing
+        runs.
+        """
         try:
             sock = await connect(spec.state_dir)
         except MonitorGone:
             return None
-        task = self._task(spec)
+        task = self._make_task(spec)
         await task.control.open(sock, greet=True)
         answer = asyncio.get_running_loop().create_task(task.control.ask_state())
-        if not await self._hear(spec, answer):
+        if not await self._await_answer(spec, answer):
             return await self._reach_silent(spec, task, answer)
         try:
             facts = answer.result()
@@ -205,8 +212,8 @@ class TaskService:
         await task.detach()
         return None
 
-    async def _hear(self, spec: TaskSpec, answer: "asyncio.Task[dict[str, Any]]") -> bool:
-        """Whether a monitor says its first word. Silent ones use up the patience with others."""
+    async def _await_answer(self, spec: TaskSpec, answer: "asyncio.Task[dict[str, Any]]") -> bool:
+        """Return whether the monitor answers in time. All silent monitors share one time budget."""
         is_running = (spec.state_dir / runningfile.NAME).exists()  # nothing is lost by going on
         limit_s = max(self._patience_s, LEAST_PATIENCE_S if is_running else START_PATIENCE_S)
         begun = time.monotonic()
@@ -218,7 +225,9 @@ class TaskService:
     async def _reach_silent(
         self, spec: TaskSpec, task: Task, answer: "asyncio.Task[dict[str, Any]]"
     ) -> Task | None:
-        """What runs goes on and its monitor is waited for; what was only beginning is ended."""
+        """Adopt a silent monitor's running container; kill the monitor and return None if none
+        runs.
+        """
         running = _read_running(spec)
         if running is not None and read_exit(spec) is None:
             task.take_over_silent(running, answer)
@@ -230,7 +239,9 @@ class TaskService:
         return None
 
     async def _end_orphan(self, spec: TaskSpec) -> ExitStatus | None:
-        """A container without monitor and exit record was left by a killed monitor: end it."""
+        """Kill a container whose monitor was killed before it recorded an end, and record status
+        137.
+        """
         if not (spec.state_dir / runningfile.NAME).exists():
             return None
         if _read_running(spec) is not None:
@@ -242,15 +253,15 @@ class TaskService:
         """Leave nothing in the runtime. One that hangs is no reason for the daemon not to start."""
         limit_s = max(self._delete_patience_s, LEAST_DELETE_PATIENCE_S)
         try:
-            await self._program(spec).delete(spec.id, limit_s)
+            await self._make_program(spec).delete(spec.id, limit_s)
         except subprocess.TimeoutExpired:
             self._delete_patience_s -= limit_s
             log.warning(fields("runtime delete hangs", id=spec.id))
 
-    def _task(self, spec: TaskSpec) -> Task:
-        return Task(spec, self._program(spec), workers=self._workers, warmth=self._warmth)
+    def _make_task(self, spec: TaskSpec) -> Task:
+        return Task(spec, self._make_program(spec), workers=self._workers, warmth=self._warmth)
 
-    def _program(self, spec: TaskSpec) -> RuntimeProgram:
+    def _make_program(self, spec: TaskSpec) -> RuntimeProgram:
         return RuntimeProgram(
             spec.runtime_path,
             spec.runtime_args,
@@ -259,7 +270,7 @@ class TaskService:
             group=spec.cgroup_path,
         )
 
-    def _task_file(self, spec: TaskSpec, program: RuntimeProgram) -> bytes:
+    def _render_task_file(self, spec: TaskSpec, program: RuntimeProgram) -> bytes:
         oom_file = self._layout.oom_file(spec.cgroup_path) if spec.cgroup_path else None
         beside = spec.log.path.parent if isinstance(spec.log, LogTarget) else spec.state_dir
         task = {
@@ -274,13 +285,13 @@ class TaskService:
             "oom_file": str(oom_file or ""),
             "cgroup": spec.cgroup_path,
             "spool_dir": str(spec.spool_dir or beside),
-            "log": _log_settings(spec.log, self._log_sender.root / spec.id),
+            "log": _render_log_settings(spec.log, self._log_sender.root / spec.id),
         }
         return json.dumps(task).encode()
 
 
 def _read_running(spec: TaskSpec) -> dict[str, Any] | None:
-    """The container's process as its monitor wrote it down; None when it doesn't exist any more."""
+    """Return the monitor's record of the container's process; None if that process is gone."""
     try:
         running: dict[str, Any] = json.loads((spec.state_dir / runningfile.NAME).read_bytes())
     except (OSError, ValueError):  # a torn write: never trusted half
@@ -296,8 +307,10 @@ class _Config(msgspec.Struct):
     linux: _Linux
 
 
-def _as_begun(spec: TaskSpec) -> TaskSpec:
-    """With the control group it was given: a daemon of other settings may have begun it."""
+def _restore_cgroup(spec: TaskSpec) -> TaskSpec:
+    """Return the spec with the cgroup of its bundle, which a daemon with other settings may have
+    chosen.
+    """
     try:
         config = msgspec.json.decode((spec.bundle / "config.json").read_bytes(), type=_Config)
     except (OSError, msgspec.DecodeError):  # never begun, or torn by a power cut
@@ -316,7 +329,9 @@ def _clear(spec: TaskSpec) -> None:
             path.unlink(missing_ok=True)
 
 
-def _log_settings(target: LogTarget | RemoteLog | None, queue: Path) -> dict[str, Any] | None:
+def _render_log_settings(
+    target: LogTarget | RemoteLog | None, queue: Path
+) -> dict[str, Any] | None:
     if target is None:
         return None
     if isinstance(target, RemoteLog):
@@ -325,7 +340,7 @@ def _log_settings(target: LogTarget | RemoteLog | None, queue: Path) -> dict[str
             "buffer_bytes": target.buffer_bytes,
             "drops": target.drops,
         }
-        cache = _log_settings(target.cache, queue)
+        cache = _render_log_settings(target.cache, queue)
         return {"driver": target.driver, "cache": cache, **buffering, **target.settings}
     return {
         "path": str(target.path),

@@ -15,7 +15,7 @@ from pathlib import Path
 
 
 def make_root(state_dir: Path, crun_state: Path, uid: int) -> Path:
-    """What `--root` has to be for an exec of `uid`; made once for each. Blocks."""
+    """Return crun's `--root` for an exec as `uid`, creating that folder the first time. Blocks."""
     root = state_dir / f"owner-{uid}"
     folder = root / crun_state.name
     if folder.exists():

@@ -1,4 +1,4 @@
-"""Who a process runs as: `user[:group]` looked up in the container's own passwd and group files.
+"""Resolve a process's `user[:group]` in the container's own passwd and group files.
 
 The files are read beneath the root filesystem (a symlink in the image can't lead out of it), and
 at most 1 MiB of each. Numbers need no entry; names do.
@@ -41,7 +41,7 @@ class IdOutOfRange(InvalidArgument):
 
 
 def resolve_user(rootfs: Path, text: str, group_add: list[str] | tuple[str, ...] = ()) -> User:
-    """`text` is `name|uid[:name|gid]`, empty for root. Blocks on two small files.
+    """Resolve `name|uid[:name|gid]`, empty for root, in the container's files. Blocks.
 
     The primary group is among the additional ones: a set-group-id program would drop it otherwise,
     and get past files that deny that group (CVE-2022-36109).
@@ -59,29 +59,29 @@ def resolve_user(rootfs: Path, text: str, group_add: list[str] | tuple[str, ...]
     else:
         raise UnknownUser(wanted_user)
     if wanted_group:
-        gid = _group(groups, wanted_group)
+        gid = _resolve_group(groups, wanted_group)
         additional = []
     else:
         additional = [int(row[2]) for row in groups if name and name in row[3].split(",")]
-    additional = [gid, *additional, *(_group(groups, group) for group in group_add)]
+    additional = [gid, *additional, *(_resolve_group(groups, group) for group in group_add)]
     if max(uid, *additional) > _MAX_ID:
         raise IdOutOfRange
-    return User(uid=uid, gid=gid, additional_gids=_unique(additional), home=home, name=name)
+    return User(uid=uid, gid=gid, additional_gids=_drop_repeats(additional), home=home, name=name)
 
 
-def _unique(numbers: list[int]) -> tuple[int, ...]:
+def _drop_repeats(numbers: list[int]) -> tuple[int, ...]:
     return tuple(dict.fromkeys(numbers))
 
 
 def _find(rows: list[list[str]], wanted: str) -> list[str] | None:
-    """By name first; a number also matches the id."""
+    """Return the first row with this name or, for a number, with this id."""
     for row in rows:
         if row[0] == wanted or (wanted.isdecimal() and row[2] == wanted):
             return row
     return None
 
 
-def _group(groups: list[list[str]], wanted: str) -> int:
+def _resolve_group(groups: list[list[str]], wanted: str) -> int:
     row = _find(groups, wanted)
     if row is not None:
         return int(row[2])
@@ -95,7 +95,7 @@ def _group(groups: list[list[str]], wanted: str) -> int:
 def read_rows(
     rootfs: Path, path: str, *, columns: int, most_bytes: int = _MAX_BYTES
 ) -> list[list[str]]:
-    """Well-formed rows of `etc/passwd` or `etc/group`; none if there's no such file."""
+    """Return the well-formed rows of `etc/passwd` or `etc/group`; none if the file is missing."""
     try:
         descriptor = open_regular_beneath(rootfs, path)
     except OSError:
@@ -108,5 +108,5 @@ def read_rows(
 
 
 def _is_id(text: str) -> bool:
-    """Digits, and not so many that they take long to read."""
+    """Return whether the text is a decimal number of a sane length."""
     return text.isdecimal() and len(text) <= _MAX_DIGITS

@@ -21,7 +21,9 @@ REST_S = 0.008
 
 
 class GroupWarmth:
-    """`procs_file` is cgroup.procs of a group that this process is in; None: nothing is done."""
+    """A thread that keeps moves between cgroups quick. `procs_file` is `cgroup.procs` of this
+    process's group; with None nothing is done.
+    """
 
     def __init__(self, procs_file: Path | None) -> None:
         self._procs_file = procs_file
@@ -32,7 +34,7 @@ class GroupWarmth:
         self._runtimes = 0
 
     def expect_moves(self) -> None:
-        """A process is going to be put into a group soon."""
+        """Keep moves between cgroups quick for the next `EXPECTED_S`."""
         if self._procs_file is None:
             return
         with self._lock:
@@ -43,7 +45,9 @@ class GroupWarmth:
 
     @contextmanager
     def kept(self) -> Iterator[None]:
-        """Around the work of a runtime, which may take longer on a busy machine."""
+        """Keep moves between cgroups quick during a call of the runtime, for `LONGEST_S` at
+        most.
+        """
         self._runtimes += 1
         self.expect_moves()
         try:
@@ -57,11 +61,11 @@ class GroupWarmth:
         self._thread.shutdown()
 
     def _keep(self, procs_file: Path) -> None:
-        while self._goes_on():
+        while self._is_still_needed():
             rejoin(procs_file)
             time.sleep(REST_S)
 
-    def _goes_on(self) -> bool:
+    def _is_still_needed(self) -> bool:
         with self._lock:
             more_s = LONGEST_S if self._runtimes else 0
             self._is_kept = time.monotonic() < self._until_s + more_s

@@ -1,4 +1,4 @@
-"""Endpoints as things of the kernel: addresses, interfaces, the way out.
+"""Create and remove endpoints in the kernel: addresses, interfaces and default routes.
 
 Owned by the networking thread; `controller` keeps the books of who is where. `attach` is done
 wholly or not at all. An endpoint that is abandoned (its sandbox is dropped) goes in the background
@@ -69,13 +69,14 @@ class Attachments:
         *,
         announce: Callable[[Endpoint], None] = lambda _: None,
     ) -> Endpoint:
-        """The endpoint with addresses and interface, beside those `present` in the sandbox.
+        """Give the endpoint addresses and an interface in the sandbox at `path`, and return it
+        completed.
 
         `announce` hears of it before the kernel does.
         """
         before = endpoints.default_routes(present)
         with ExitStack() as undo:
-            endpoint = self._address(undo, network, endpoint, request)
+            endpoint = self._assign_addresses(undo, network, endpoint, request)
             endpoint = replace(
                 endpoint,
                 interface=endpoints.interface_name(present, network, request),
@@ -96,7 +97,7 @@ class Attachments:
                 attempt, sandbox.set_default_routes, path, replaced, what="undo a way out"
             )
             gateways = [gateway for _, gateway in own.values()]
-            attachment = self._attachment(network, endpoint, request, gateways)
+            attachment = self._plan_attachment(network, endpoint, request, gateways)
             announce(endpoint)
             sandbox.attach(self._netlink, path, attachment)
             undo.callback(attempt, self._take_out, path, endpoint, what="undo an interface")
@@ -110,21 +111,24 @@ class Attachments:
         self._release(endpoint)
 
     def unplug(self, path: Path, present: Sequence[Endpoint], endpoint: Endpoint) -> None:
-        """The kernel's part of `withdraw`, for an endpoint whose addresses nobody has taken."""
+        """Remove an endpoint's interface and repair the default routes, without releasing its
+        addresses.
+        """
         attempt(self._take_out, path, endpoint, what="undo an interface")
-        self.lead(path, endpoints.default_routes([*present, endpoint]), present)
+        self.repair_routes(path, endpoints.default_routes([*present, endpoint]), present)
 
-    def lead(
+    def repair_routes(
         self, path: Path, before: Mapping[int, endpoints.Route], present: Iterable[Endpoint]
     ) -> None:
-        """An endpoint has left, and with it some of the default routes of `before`: others take
-        over. Failures are logged."""
+        """Replace the default routes of `before` that left with an endpoint by those of the
+        `present` ones. Failures are logged.
+        """
         after = endpoints.default_routes(present)
         routes = [way for version, way in after.items() if way != before.get(version)]
         if routes:
             attempt(sandbox.set_default_routes, path, routes, what="lead another way out")
 
-    def _attachment(
+    def _plan_attachment(
         self,
         network: Network,
         endpoint: Endpoint,
@@ -155,7 +159,7 @@ class Attachments:
             settings=settings_of(request.driver_opts, endpoint.interface),
         )
 
-    def _address(
+    def _assign_addresses(
         self, undo: ExitStack, network: Network, endpoint: Endpoint, request: EndpointRequest
     ) -> Endpoint:
         """Fill in addresses and gateways; `undo` gives the addresses back."""
@@ -168,7 +172,7 @@ class Attachments:
                 address, _, prefix = text.partition("/")
                 undo.callback(self._addresses.release, network.id, address, owner=owner)
                 asks = network.leads_outside and not network.routed
-                gateway = _gateway(network, version) if asks else ""
+                gateway = _choose_gateway(network, version) if asks else ""
                 taken[version] = (address, int(prefix), gateway)
                 self._evict(address)
         ipv4, prefix4, gateway4 = taken[4]
@@ -189,7 +193,7 @@ class Attachments:
         )
 
     def _evict(self, address: str) -> None:
-        """If the kernel hasn't yet removed the interface that had `address` before, do it now."""
+        """Delete the interface that had `address` before, if the kernel hasn't removed it yet."""
         interface = self._fading.pop(address, "")
         if interface:
             sandbox.detach(self._netlink, interface)
@@ -206,7 +210,9 @@ class Attachments:
             sandbox.detach_inside(path, endpoint.interface)
 
     def abandon(self, path: Path, endpoint: Endpoint) -> None:
-        """The sandbox is about to be dropped, and its interfaces with it."""
+        """Release the endpoint's addresses, before its sandbox is dropped together with its
+        interfaces.
+        """
         if endpoint.interface and not endpoint.host_interface:
             # two faces of one parent can't have the same address, not even for a moment
             sandbox.detach_inside(path, endpoint.interface)
@@ -216,12 +222,14 @@ class Attachments:
                 self._fading[text] = endpoint.host_interface
 
     def interface_at(self, index: int) -> str:
-        """The name of the host's interface with this index; "" if it is gone."""
+        """Return the name of the host's interface with this index; "" if it is gone."""
         link = self._netlink.find_link_at(index)
         return link.name if link else ""
 
     def take_up(self, network: Network, endpoint: Endpoint) -> None:
-        """An endpoint that an earlier daemon attached. Raises Unavailable without its network."""
+        """Claim the addresses of an endpoint that an earlier daemon attached. Raises Unavailable if
+        its network is down.
+        """
         if not network.addressed:
             return
         self._provisioner.uplink_index(network)
@@ -234,7 +242,7 @@ class Attachments:
         self._reattach(network, endpoint)
 
     def _reattach(self, network: Network, endpoint: Endpoint) -> None:
-        """A bridge that had to be made anew gets its ports back."""
+        """Put the endpoint's interface back into its bridge, if the bridge was made anew."""
         if not endpoint.host_interface:
             return
         index = self._provisioner.uplink_index(network)
@@ -246,7 +254,7 @@ class Attachments:
         self._netlink.execute(rtmessages.set_master(link.index, index), port)
 
 
-def _gateway(network: Network, version: int) -> str:
+def _choose_gateway(network: Network, version: int) -> str:
     for pool in network.live_pools:
         if ip_network(pool.subnet).version == version:
             chosen = pool.aux.get(DEFAULT_GATEWAY_AUX[version == 6])

@@ -1,5 +1,4 @@
-"""What the daemon's settings make of the default bridge's subnet (`bip`, `fixed-cidr`,
-`default-gateway`). Pure."""
+"""Apply `bip`, `fixed-cidr` and `default-gateway` to the default bridge's subnet. Pure."""
 
 import logging
 from ipaddress import ip_address, ip_network
@@ -13,7 +12,7 @@ log = logging.getLogger(__name__)
 
 
 def holds_range(pool: Pool, settings: NetworkSettings) -> bool:
-    """Whether the addresses that containers may have lie in the pool."""
+    """Return whether the setting `fixed-cidr`, if any, lies in the pool."""
     if not settings.fixed_cidr:
         return True
     inner, outer = ip_network(settings.fixed_cidr), ip_network(pool.subnet)
@@ -21,7 +20,8 @@ def holds_range(pool: Pool, settings: NetworkSettings) -> bool:
 
 
 def settle(pool: Pool, settings: NetworkSettings, *, adopted: bool) -> Pool:
-    """The pool with range and gateway as set. Raises InvalidArgument for what doesn't fit.
+    """Return the pool with the configured range and gateway. Raises InvalidArgument if they don't
+    fit.
 
     On a bridge that somebody else made a range outside of it is left out, as dockerd does.
     """

@@ -37,7 +37,7 @@ _IFNAMSIZ = 15  # without the NUL
 
 
 def mac_of(ipv4: str) -> str:
-    """Docker's scheme: 02:42 and the address. The same address always has the same MAC."""
+    """Return Docker's MAC for an IPv4 address: 02:42 and the address, or random bytes for ""."""
     if not ipv4:
         return "02:42:" + secrets.token_bytes(4).hex(":")
     return "02:42:" + ip_address(ipv4).packed.hex(":")
@@ -49,7 +49,7 @@ def mtu_of(network: Network) -> int:
 
 
 def gateway_interfaces(network: Network) -> list[IPv4Interface | IPv6Interface]:
-    """The bridge's own addresses."""
+    """Return the addresses, with prefix length, that the network's bridge has on the host."""
     return [
         ip_interface(f"{pool.gateway}/{ip_network(pool.subnet).prefixlen}")
         for pool in network.live_pools
@@ -65,8 +65,10 @@ def ensure_bridge(
     guarded: bool = True,
     settings: str = DEVICE_SETTINGS,
 ) -> int:
-    """Returns the interface's index. `undo` takes back what wasn't there before; `guarded`: the
-    firewall has rules for the bridge. `settings`: where the kernel has those of interfaces."""
+    """Create the network's bridge and addresses where missing, push their removal on `undo`, and
+    return the bridge's index. `guarded` means that firewall rules protect the host's loopback;
+    `settings` is the folder of interfaces' sysctls.
+    """
     wanted = gateway_interfaces(network)
     link = netlink.find_link(network.bridge_name)
     if link is None:
@@ -79,7 +81,7 @@ def ensure_bridge(
         undo.callback(attempt, remove_bridge, netlink, network, what="undo a bridge")
         netlink.execute(made)
         if network.enable_ipv6:
-            _settle_ipv6(network.bridge_name)
+            _disable_dad(network.bridge_name)
         link = netlink.get_link(network.bridge_name)
         log.info(fields("bridge.created", bridge=network.bridge_name, network=network.name))
     elif link.kind != "bridge":  # with our address and rules it would be the host's no more
@@ -90,7 +92,7 @@ def ensure_bridge(
         ensure_sysctl(f"net/ipv6/conf/{network.bridge_name}/accept_ra", "0")
     present = [entry for _, entry in netlink.addresses(link.index)]
     lacking = [entry for entry in wanted if entry not in present]
-    undo.callback(_take_addresses, netlink, link.index, lacking)
+    undo.callback(_remove_addresses, netlink, link.index, lacking)
     missing = [rtroutes.add_address(link.index, entry) for entry in lacking]
     if not link.up:
         missing.append(rt.set_up(link.index))
@@ -104,17 +106,18 @@ def ensure_bridge(
     return link.index
 
 
-def _take_addresses(
+def _remove_addresses(
     netlink: Netlink, index: int, addresses: list[IPv4Interface | IPv6Interface]
 ) -> None:
-    """Of a bridge that stays; what isn't there needn't be taken."""
+    """Remove addresses from a bridge; missing ones are skipped."""
     for entry in addresses:
         with suppress(NetlinkError):
             netlink.execute(rtroutes.delete_address(index, entry))
 
 
-def _settle_ipv6(name: str) -> None:
-    """The link-local address is good at once: nothing could have the same on a new bridge.
+def _disable_dad(name: str) -> None:
+    """Switch off duplicate address detection on a new bridge, so that its link-local address works
+    at once.
 
     Without it the host can't ask for neighbours of packets that it forwards.
     """
@@ -124,14 +127,18 @@ def _settle_ipv6(name: str) -> None:
 
 
 def remove_bridge(netlink: Netlink, network: Network) -> None:
-    """Blocks some tens of milliseconds. Not there is fine."""
+    """Delete the network's bridge, unless it is missing or somebody else's. Blocks for tens of
+    milliseconds.
+    """
     link = netlink.find_link(network.bridge_name)
     if link is not None and not network.adopted:
         netlink.execute(rt.delete_link(link.index))
 
 
 def remove_bridges(netlink: Netlink, networks: Iterable[Network]) -> None:
-    """The same for many, in hardly more time than for one. Raises NetlinkError if one stays."""
+    """Delete many networks' bridges in hardly more time than one takes. Raises NetlinkError if one
+    stays.
+    """
     names = [network.bridge_name for network in networks if not network.adopted]
     indexes = [link.index for link in map(netlink.find_link, names) if link]
     if indexes:
@@ -140,7 +147,9 @@ def remove_bridges(netlink: Netlink, networks: Iterable[Network]) -> None:
 
 
 def port_name(prefix: str, endpoint_id: str) -> str:
-    """Of the host's end of an endpoint. It is as long as names can be: a `veth0` isn't ours."""
+    """Return the name of the host's end of an endpoint. It has the full 15 characters, so `veth0`
+    is never ours.
+    """
     return f"{prefix}{endpoint_id}"[:_IFNAMSIZ]
 
 

@@ -18,7 +18,9 @@ Setting = tuple[str, str, str, str]  # family, group, name, value
 
 
 def parse_settings(options: Mapping[str, str]) -> list[Setting]:
-    """Raises InvalidArgument with all that is wrong."""
+    """Parse the sysctls among an endpoint's driver options. Raises InvalidArgument with all
+    faults.
+    """
     found, reasons = [], []
     for text in options[OPTION_SYSCTLS].split(",") if OPTION_SYSCTLS in options else ():
         match = _SETTING.fullmatch(text)
@@ -36,7 +38,9 @@ def parse_settings(options: Mapping[str, str]) -> list[Setting]:
 
 
 def settings_of(options: Mapping[str, str], interface: str) -> Sequence[tuple[str, str]]:
-    """(path below /proc/sys, value) for an interface of that name."""
+    """Return the endpoint's sysctls for this interface, as pairs of path below /proc/sys and
+    value.
+    """
     return [
         (f"net/{family}/{group}/{interface}/{name}", value)
         for family, group, name, value in parse_settings(options)
@@ -44,13 +48,13 @@ def settings_of(options: Mapping[str, str], interface: str) -> Sequence[tuple[st
 
 
 def switch_ipv6_off(options: Mapping[str, str]) -> bool:
-    """Whether the settings leave no IPv6 on the interface: it gets no such address then."""
+    """Return whether the endpoint's sysctls disable IPv6 on its interface."""
     chosen = {setting[:3]: setting[3] for setting in parse_settings(options)}
     return chosen.get(_NO_IPV6, "0").strip() != "0"
 
 
 def lacks_ipv6(sysctls: Mapping[str, str]) -> bool:
-    """The same of a container's own settings (`--sysctl net.ipv6.conf.all.disable_ipv6=1`)."""
+    """Return whether a container's own sysctls disable IPv6."""
     return any(
         sysctls.get(f"net.ipv6.conf.{whole}.disable_ipv6", "0").strip() != "0"
         for whole in ("all", "default")

@@ -1,4 +1,4 @@
-"""The way out of sandboxes that are in overlay networks only: a local bridge, docker_gwbridge.
+"""Connect sandboxes that are only in overlay networks to the outside, through docker_gwbridge.
 
 An overlay has no gateway: the host isn't in it. So a sandbox that joins one (unless it is internal)
 gets an endpoint in a bridge network of this node besides, by which its default route goes and its
@@ -38,36 +38,38 @@ _LAST = -(1 << 31)  # any other network that leads outside goes first
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Outlets:
-    """Owned by the networking thread."""
+    """The endpoints in docker_gwbridge, called outlets. Owned by the networking thread."""
 
     table: NetworkTable
     provisioner: Provisioner
     attachments: Attachments
 
     def ensure(self) -> Network:
-        """The bridge network."""
+        """Return the network docker_gwbridge, creating it if needed."""
         found = self.table.find_name(GATEWAY_NETWORK)
         if found is not None:
             return found
         options = {OPTION_ICC: "false", OPTION_MASQUERADE: "true"}
         return self.provisioner.create(NetworkSpec(GATEWAY_NETWORK, options=options))
 
-    def wanted(self, present: Iterable[Endpoint]) -> bool:
-        """Whether a sandbox with these endpoints has an overlay that needs a way out."""
+    def is_needed(self, present: Iterable[Endpoint]) -> bool:
+        """Return whether one of the endpoints is in an overlay that isn't internal, and so needs a
+        gateway.
+        """
         overlays = (end.network_id for end in present if end.driver == OVERLAY)
         return any(not self.table.get(network_id).internal for network_id in overlays)
 
     def find(self, present: Iterable[Endpoint]) -> Endpoint | None:
-        """The sandbox's outlet, if it has one."""
+        """Return the endpoint in docker_gwbridge among these, if there is one."""
         return next((end for end in present if end.gw_priority == _LAST), None)
 
     def attach(self, container_id: str, path: Path, present: list[Endpoint]) -> Endpoint:
         network = self.ensure()
-        bare = self._endpoint(container_id, network)
+        bare = self._make_endpoint(container_id, network)
         request = EndpointRequest(network.id, gw_priority=_LAST)
         return self.attachments.attach(path, present, network, bare, request)
 
-    def _endpoint(self, container_id: str, network: Network) -> Endpoint:
+    def _make_endpoint(self, container_id: str, network: Network) -> Endpoint:
         return Endpoint(
             id=random_id(),
             network_id=network.id,
@@ -77,7 +79,9 @@ class Outlets:
         )
 
     def take_up(self, container_id: str, path: Path) -> Endpoint | None:
-        """The outlet that an earlier daemon gave to the sandbox, as the kernel has it."""
+        """Find the sandbox's endpoint in docker_gwbridge from an earlier daemon, and claim its
+        address.
+        """
         network = self.table.find_name(GATEWAY_NETWORK)
         if network is None:
             return None
@@ -87,7 +91,7 @@ class Outlets:
                 continue
             address = ip_interface(face.address)
             endpoint = replace(
-                self._endpoint(container_id, network),
+                self._make_endpoint(container_id, network),
                 interface=face.name,
                 mac=face.mac,
                 ipv4=str(address.ip),

@@ -27,12 +27,12 @@ _MAX_VLAN = 4094
 
 
 def lone_parent(driver: str, short_id: str) -> str:
-    """What a network without a parent hangs on; 15 characters are what a name may have."""
+    """Return the name of the interface that is made for a network without the option `parent`."""
     return f"{_LONE[driver]}{short_id}"
 
 
 def split_vlan(parent: str) -> tuple[str, int]:
-    """`eth0.10` -> eth0, 10. Raises InvalidArgument."""
+    """Split a name like `eth0.10` into interface and VLAN id. Raises InvalidArgument."""
     master, dot, text = parent.rpartition(".")
     if not dot or not master:
         raise InvalidArgument(
@@ -48,7 +48,9 @@ def split_vlan(parent: str) -> tuple[str, int]:
 
 
 def ensure_parent(netlink: Netlink, network: Network) -> int:
-    """The index of the parent. Raises InvalidArgument for a name that isn't to be made."""
+    """Return the index of the network's parent interface, creating it if its name says how. Raises
+    InvalidArgument.
+    """
     name = network.bridge_name
     link = netlink.find_link(name)
     if link is None:
@@ -78,7 +80,9 @@ def _create_vlan(netlink: Netlink, name: str) -> None:
 
 
 def remove_parent(netlink: Netlink, network: Network) -> None:
-    """Not there is fine; what was there before the network stays."""
+    """Delete the network's parent interface, unless it is missing or was there before the
+    network.
+    """
     link = netlink.find_link(network.bridge_name)
     if link is not None and not network.adopted:
         netlink.execute(rt.delete_link(link.index))

@@ -1,4 +1,4 @@
-"""Networks as things of the kernel: bridges stand, rules know them, addresses can be handed out.
+"""Create and remove networks in the kernel: bridges, firewall rules and address pools.
 
 Owned by the networking thread. `start` brings the machine in line with the documents and makes the
 three predefined networks; the default bridge follows the daemon's settings, all others their
@@ -84,16 +84,16 @@ class Provisioner:
             if self._table.find_name(name) is None:
                 self._table.put(Network(random_id(), name, driver, self._now_ns()))
         self._ensure_default_bridge()
-        networks = self._table.standing()
+        networks = self._table.list_with_devices()
         bridges = [network for network in networks if not network.on_parent]
         self._firewall.add_bridges([bridge.firewall_rules(network) for network in bridges])
         with sysctl_folder(bridge.DEVICE_SETTINGS) as settings:
             for network in networks:
-                self._try_to_stand_up(network, settings)
+                self._try_to_set_up(network, settings)
 
-    def _try_to_stand_up(self, network: Network, settings: str) -> None:
+    def _try_to_set_up(self, network: Network, settings: str) -> None:
         try:
-            self._stand_up(network, settings)
+            self._set_up(network, settings)
         except Unavailable as reason:
             log.info(fields("network.waits", network=network.name, reason=reason.message))
         except (OSError, SampanError):  # one broken network must not keep the others down
@@ -108,29 +108,31 @@ class Provisioner:
         if not self._settings.ip_forward_no_drop:
             self._firewall.close_forwarding(version)
 
-    def _stand_up(self, network: Network, settings: str = bridge.DEVICE_SETTINGS) -> None:
-        """Wholly or not at all."""
+    def _set_up(self, network: Network, settings: str = bridge.DEVICE_SETTINGS) -> None:
+        """Set up the network's address pools, device and rules; undo everything if one step
+        fails.
+        """
         with ExitStack() as undo:
             undo.callback(self._addresses.close, network.id)
             self._addresses.open(network)
             undo.callback(self._indexes.pop, network.id, None)
             if network.on_parent:
-                self._hang_on_parent(network, undo)
+                self._set_up_parent(network, undo)
             elif network.driver == OVERLAY:
-                self._raise_overlay(network, undo)
+                self._set_up_overlay(network, undo)
             else:
-                self._raise_bridge(network, undo, settings)
+                self._set_up_bridge(network, undo, settings)
             undo.pop_all()
 
-    def _hang_on_parent(self, network: Network, undo: ExitStack) -> None:
+    def _set_up_parent(self, network: Network, undo: ExitStack) -> None:
         if self._netlink.find_link(network.bridge_name) is None:
             parent = (parents.remove_parent, self._netlink, network)
             undo.callback(attempt, *parent, what="undo a parent")
         self._indexes[network.id] = parents.ensure_parent(self._netlink, network)
 
-    def _raise_bridge(self, network: Network, undo: ExitStack, settings: str) -> None:
+    def _set_up_bridge(self, network: Network, undo: ExitStack, settings: str) -> None:
         if network.enable_ipv6 and self._settings.ip_forward and not network.internal:
-            ensure_ipv6_forwarding(self._close_forwarding, self._uplinks())
+            ensure_ipv6_forwarding(self._close_forwarding, self._list_uplinks())
         made = bridge.ensure_bridge(
             self._netlink, network, undo, guarded=self._settings.rules, settings=settings
         )
@@ -141,7 +143,7 @@ class Provisioner:
         undo.callback(attempt, *rules, what="undo a bridge's rules")
         self._firewall.add_bridge(bridge.firewall_rules(network))
 
-    def _raise_overlay(self, network: Network, undo: ExitStack) -> None:
+    def _set_up_overlay(self, network: Network, undo: ExitStack) -> None:
         index = overlay_device.ensure_overlay(self._netlink, network, self.underlay, undo)
         self._indexes[network.id] = index
         rules = (self._firewall.remove_bridge, network.bridge_name)
@@ -149,7 +151,7 @@ class Provisioner:
         self._firewall.add_bridge(bridge.firewall_rules(network))
 
     def adopt(self, network: Network) -> None:
-        """A network of the swarm: documented, standing, and as it is described now."""
+        """Store a network of the swarm, and create or update its devices."""
         known = self._table.find(network.id)
         if known != network:
             self._table.put(network)
@@ -160,23 +162,25 @@ class Provisioner:
                 undo.pop_all()
             return
         try:
-            self._stand_up(network)
+            self._set_up(network)
         except BaseException:
             if known is None:
                 attempt(self._table.remove, network, what="undo a network")
             raise
 
     def retire(self, network: Network) -> None:
-        """The swarm's network isn't used here any more; nobody is connected."""
+        """Remove a network of the swarm to which nobody here is connected any more."""
         self._take_down(network)
 
-    def _uplinks(self) -> list[str]:
-        """The interfaces of the host's IPv6 default routes."""
+    def _list_uplinks(self) -> list[str]:
+        """Return the names of the interfaces that have the host's IPv6 default routes."""
         ways = {way.index for way in self._netlink.routes(6) if way.destination.prefixlen == 0}
         return [link.name for link in map(self._netlink.find_link_at, ways) if link]
 
     def uplink_index(self, network: Network) -> int:
-        """The bridge or the parent that endpoints hang on."""
+        """Return the index of the network's bridge or parent. Raises Unavailable if it couldn't be
+        set up.
+        """
         if network.id not in self._indexes:
             raise Unavailable(f"the bridge of network {network.name} couldn't be set up")
         return self._indexes[network.id]
@@ -188,11 +192,11 @@ class Provisioner:
             spec,
             created_ns=self._now_ns(),
             ours=self._table.subnets(),
-            host=self._host_subnets(),
+            host=self._list_host_subnets(),
             default_pools=self._settings.default_address_pools,
             bridges={
                 known.bridge_name: known.id
-                for known in self._table.standing()
+                for known in self._table.list_with_devices()
                 if known.driver == BRIDGE
             },
         )
@@ -201,7 +205,7 @@ class Provisioner:
         network = replace(network, adopted=adopted)
         self._table.put(network)
         try:
-            self._stand_up(network)
+            self._set_up(network)
         except BaseException:
             attempt(self._table.remove, network, what="undo a network")
             raise
@@ -222,11 +226,11 @@ class Provisioner:
             and (link := self._netlink.find_link_at(index))
         ]
 
-    def _sharing(self, network: Network) -> list[Network]:
-        """Other networks with the same parent."""
+    def _list_siblings(self, network: Network) -> list[Network]:
+        """Return the other networks that have the same parent interface."""
         return [
             other
-            for other in self._table.standing()
+            for other in self._table.list_with_devices()
             if network.on_parent
             and other.on_parent
             and other.id != network.id
@@ -234,8 +238,8 @@ class Provisioner:
         ]
 
     def _check_parent(self, network: Network) -> None:
-        """Raises Internal for a parent whose other networks need it in another way."""
-        for other in self._sharing(network):
+        """Raise Internal if another network uses the parent interface in an incompatible way."""
+        for other in self._list_siblings(network):
             if not may_share(network, other):
                 user = parents.lone_parent(other.driver, other.id[:12])
                 raise Internal(
@@ -243,16 +247,15 @@ class Provisioner:
                 )
 
     def remove(self, network: Network) -> None:
-        """The caller has seen to it that nobody is connected."""
+        """Remove a network without endpoints. Raises Denied for a predefined network."""
         if network.predefined:
             raise Denied(f"{network.name} is a pre-defined network and cannot be removed")
         self._take_down(network)
         log.info(fields("network.removed", network=network.name, id=network.id))
 
     def remove_many(self, networks: Sequence[Network]) -> list[Network]:
-        """The same for many, with one update of the rules and one commit: those that are gone.
-
-        What can't be removed is told in the log, and stands as before.
+        """Remove networks with one update of the rules and one commit, and return the removed ones.
+        A network that can't be removed is logged and keeps working.
         """
         bridges = [one for one in networks if not one.on_parent and one.driver != OVERLAY]
         self._firewall.remove_bridges([one.bridge_name for one in bridges])
@@ -272,12 +275,14 @@ class Provisioner:
         return network.adopted or self._netlink.find_link(network.bridge_name) is None
 
     def _forget(self, networks: Sequence[Network]) -> None:
-        """The commit point; if it can't be reached, they stand again."""
+        """Delete the networks' documents, which is the commit point; set the networks up again if
+        that fails.
+        """
         try:
             self._table.remove_many(networks)
         except BaseException:
             for network in networks:
-                attempt(self._stand_up, network, what="undo the removal of a network")
+                attempt(self._set_up, network, what="undo the removal of a network")
             raise
         for network in networks:
             self._addresses.close(network.id)
@@ -288,7 +293,7 @@ class Provisioner:
             self._take_down(network)
         except (OSError, SampanError) as failure:
             log.warning(fields("network.not_removed", network=network.name, reason=failure))
-            attempt(self._stand_up, network, what="undo the removal of a network")
+            attempt(self._set_up, network, what="undo the removal of a network")
             return False
         return True
 
@@ -304,15 +309,15 @@ class Provisioner:
         self._forget([network])
 
     def _leave_parent(self, network: Network) -> None:
-        heirs = self._sharing(network)
+        heirs = self._list_siblings(network)
         if not heirs:
             parents.remove_parent(self._netlink, network)
         elif not network.adopted:  # a sub-interface that we made: the next one removes it
             self._table.put(replace(heirs[0], adopted=False))
 
     def remove_all(self) -> None:
-        """Every bridge that is ours; the documents stay."""
-        for network in self._table.standing():
+        """Delete the devices of all networks, and keep their documents."""
+        for network in self._table.list_with_devices():
             remove = parents.remove_parent if network.on_parent else bridge.remove_bridge
             if network.driver == OVERLAY:
                 remove = overlay_device.remove_overlay
@@ -330,22 +335,22 @@ class Provisioner:
             if present:
                 self._take_down(present)
             return
-        pool, adopted = self._default_pool(present)
+        pool, adopted = self._choose_default_pool(present)
         wanted = Network(
             id=present.id if present else random_id(),
             name=BRIDGE,
             driver=BRIDGE,
             created_ns=present.created_ns if present else self._now_ns(),
             enable_ipv6=self._settings.ipv6,
-            pools=(pool, *self._default_pools6(present)),
-            options=self._default_options(),
+            pools=(pool, *self._choose_default_pools6(present)),
+            options=self._make_default_options(),
             bridge_name=self._settings.bridge_name,
             adopted=adopted,
         )
         if wanted != present:
             self._table.put(wanted)
 
-    def _default_pools6(self, present: Network | None) -> list[Pool]:
+    def _choose_default_pools6(self, present: Network | None) -> list[Pool]:
         if not self._settings.ipv6:
             return []
         if self._settings.fixed_cidr_v6:
@@ -353,7 +358,7 @@ class Provisioner:
         known = [pool for pool in present.live_pools if ":" in pool.subnet] if present else []
         return known or [complete(Pool(subnet=str(local_ipv6_subnet())))]
 
-    def _default_options(self) -> dict[str, str]:
+    def _make_default_options(self) -> dict[str, str]:
         settings = self._settings
         return {
             OPTION_DEFAULT: "true",
@@ -364,12 +369,12 @@ class Provisioner:
             OPTION_MTU: str(settings.mtu or 1500),
         }
 
-    def _default_pool(self, present: Network | None) -> tuple[Pool, bool]:
-        pool, adopted = self._default_subnet(present)
+    def _choose_default_pool(self, present: Network | None) -> tuple[Pool, bool]:
+        pool, adopted = self._choose_default_subnet(present)
         return settle(pool, self._settings, adopted=adopted), adopted
 
-    def _default_subnet(self, present: Network | None) -> tuple[Pool, bool]:
-        """(subnet and gateway, whether the bridge is someone else's).
+    def _choose_default_subnet(self, present: Network | None) -> tuple[Pool, bool]:
+        """Return the default bridge's pool, and whether the bridge is somebody else's.
 
         First what the settings say, then what the bridge has, then what we had, then a free one.
         """
@@ -377,16 +382,19 @@ class Provisioner:
         ours = present is not None and present.bridge_name == self._settings.bridge_name
         adopted = link is not None and not (ours and present is not None and not present.adopted)
         if self._settings.bip:
-            return _pool_of(self._settings.bip), adopted
+            return _parse_pool(self._settings.bip), adopted
         if link:
             for _, entry in self._netlink.addresses(link.index):
                 if entry.version == 4 and (
-                    adopted or holds_range(_pool_of(str(entry)), self._settings)
+                    adopted or holds_range(_parse_pool(str(entry)), self._settings)
                 ):
-                    return _pool_of(str(entry)), adopted
+                    return _parse_pool(str(entry)), adopted
         if self._settings.fixed_cidr:
             return complete(Pool(subnet=self._settings.fixed_cidr)), adopted
-        taken = [*self._table.subnets(without=present.id if present else ""), *self._host_subnets()]
+        taken = [
+            *self._table.subnets(without=present.id if present else ""),
+            *self._list_host_subnets(),
+        ]
         if present and present.pools:
             subnet = ip_network(present.pools[0].subnet)
             if not any(subnet.overlaps(other) for other in taken if other.version == 4):
@@ -394,8 +402,8 @@ class Provisioner:
         chosen = choose_subnet(self._settings.default_address_pools, taken)
         return complete(Pool(subnet=str(chosen))), adopted
 
-    def _host_subnets(self) -> list[Net]:
-        """What the machine uses itself of IPv4: its routes, addresses and name servers."""
+    def _list_host_subnets(self) -> list[Net]:
+        """Return the IPv4 subnets that the machine uses: its routes, addresses and name servers."""
         found: list[Net] = self._netlink.claimed()
         found += [entry.network for _, entry in self._netlink.addresses(version=4)]
         for server in nameservers(read_host_resolv_conf()):
@@ -406,7 +414,7 @@ class Provisioner:
         return found
 
 
-def _pool_of(text: str) -> Pool:
-    """The pool of a bridge that has this address, such as 172.17.0.1/16."""
+def _parse_pool(text: str) -> Pool:
+    """Return the pool of a bridge that has this address, such as 172.17.0.1/16."""
     entry = ip_interface(text)
     return Pool(subnet=str(entry.network), gateway=str(entry.ip))

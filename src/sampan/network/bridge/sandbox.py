@@ -38,7 +38,7 @@ class BridgePort:
 
 @dataclass(frozen=True, slots=True)
 class ParentFace:
-    """One more face of the interface with index `parent`; nothing stays on the host."""
+    """A macvlan interface on the link with the index `parent`; nothing of it stays on the host."""
 
     parent: int
     mode: str = "bridge"
@@ -46,7 +46,7 @@ class ParentFace:
 
 @dataclass(frozen=True, slots=True)
 class RoutedFace:
-    """The same with the parent's own MAC: the kernel tells by addresses whose a packet is."""
+    """An ipvlan interface, which shares its parent's MAC."""
 
     parent: int
     mode: str = "l2"
@@ -78,7 +78,9 @@ class Face:
 
 
 def create_sandbox(path: Path, make: namespaces.MakeNetns | None = None) -> None:
-    """A namespace with loopback. IPv6 is off on interfaces to come unless they have addresses."""
+    """Create a network namespace with loopback at `path`. New interfaces get IPv6 only with an
+    address.
+    """
     namespaces.create_netns(path, _prepare, make)
 
 
@@ -108,7 +110,7 @@ def attach(netlink: Netlink, path: Path, attachment: Attachment) -> None:
 
 def _create(netlink: Netlink, attachment: Attachment, netns: int) -> None:
     try:
-        netlink.execute(*_creation(attachment, netns))
+        netlink.execute(*_make_requests(attachment, netns))
     except NetlinkError as error:
         if isinstance(attachment.uplink, RoutedFace) and error.errno == errno.EOPNOTSUPP:
             raise Unsupported(
@@ -118,7 +120,7 @@ def _create(netlink: Netlink, attachment: Attachment, netns: int) -> None:
         raise
 
 
-def _creation(attachment: Attachment, netns: int) -> list[Request]:
+def _make_requests(attachment: Attachment, netns: int) -> list[Request]:
     uplink = attachment.uplink
     if isinstance(uplink, ParentFace):
         face = rtmessages.Macvlan(
@@ -179,7 +181,7 @@ def _configure(attachment: Attachment) -> None:
 
 
 def _set(path: str, value: str) -> None:
-    """What a user chose."""
+    """Write a sysctl that the user chose. Raises InvalidArgument."""
     try:
         known = ensure_sysctl(path, value)
     except OSError as error:
@@ -210,7 +212,7 @@ def detach_inside(path: Path, name: str) -> None:
 
 
 def find_face(path: Path, subnet: IPv4Network | IPv6Network) -> Face | None:
-    """The interface that has an address of `subnet`."""
+    """Return the sandbox's interface that has an address in `subnet`, if any."""
     with namespaces.entered_path(path), Netlink() as inside:
         for index, entry in inside.addresses():
             if entry.ip in subnet:
@@ -220,7 +222,7 @@ def find_face(path: Path, subnet: IPv4Network | IPv6Network) -> Face | None:
 
 
 def set_default_routes(path: Path, routes: Iterable[tuple[str, str]]) -> None:
-    """(interface, gateway) in place of the present route of that IP version.
+    """Replace the sandbox's default routes by these pairs of interface and gateway.
 
     A way that can't be taken is left out: the container may have put that interface down.
     """
@@ -239,6 +241,6 @@ def set_default_routes(path: Path, routes: Iterable[tuple[str, str]]) -> None:
 
 
 def open_socket(path: Path, family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
-    """A non-blocking socket that lives in the sandbox."""
+    """Return a non-blocking socket in the sandbox's network namespace."""
     with namespaces.entered_path(path):
         return socket.socket(family, kind | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK)

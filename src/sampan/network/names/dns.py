@@ -1,4 +1,4 @@
-"""What is answered to a name query: bytes in, bytes out, no sockets.
+"""Answer DNS queries: bytes in, bytes out, no sockets.
 
 Only the question of a packet is looked at. A query that isn't about our names is not understood
 any further: it goes to the host's servers as it came (`dns_server`).
@@ -37,7 +37,7 @@ class Question:
 
 
 def parse_question(packet: bytes) -> Question | None:
-    """The question of a plain query; None for anything else (which isn't answered at all)."""
+    """Return the question of a plain query; None for any other packet, which gets no answer."""
     if len(packet) < _HEADER.size:
         return None
     _, flags, questions, _, _, additional = _HEADER.unpack_from(packet)
@@ -68,7 +68,7 @@ def parse_question(packet: bytes) -> Question | None:
 def reply(
     packet: bytes, question: Question, *, code: int, records: Sequence[tuple[int, bytes]] = ()
 ) -> bytes:
-    """An answer to `packet`: (type, data) records about the name that was asked for."""
+    """Build the answer to `packet`, with `records` of (type, data) about the queried name."""
     number, flags, *_ = _HEADER.unpack_from(packet)
     flags = _RESPONSE | flags & _RECURSION_DESIRED | _RECURSION_AVAILABLE | code
     head = _HEADER.pack(number, flags, 1, len(records), 0, bool(question.edns_bytes))
@@ -104,34 +104,38 @@ def failure(packet: bytes, question: Question) -> bytes:
 
 
 def answer(packet: bytes, question: Question, names: NameTable, view: View) -> bytes | None:
-    """The answer if the question is ours to answer; None: ask the servers outside.
+    """Answer a query from the containers' names; return None if it must go to the servers outside.
 
     A name that exists always gets an answer, an empty one if it has no address of the kind asked
     for: resolvers ask for A and AAAA together and take a missing answer for a failure.
     """
     if question.kind == PTR:
-        found = names.reverse(view, _reversed_address(question.name))
+        found = names.reverse(view, _parse_reverse_name(question.name))
         if found:
             return reply(packet, question, code=NOERROR, records=[(PTR, _encode_name(found))])
     else:
         endpoints = names.resolve(view, question.name)
         if endpoints:
             texts = [text for end in endpoints for text in (end.ipv4, end.ipv6)]
-            return reply(packet, question, code=NOERROR, records=_addresses(texts, question.kind))
+            return reply(
+                packet, question, code=NOERROR, records=_make_records(texts, question.kind)
+            )
         host = view.hosts.get(question.name.lower())
         if host:
-            return reply(packet, question, code=NOERROR, records=_addresses(host, question.kind))
+            return reply(packet, question, code=NOERROR, records=_make_records(host, question.kind))
     if view.forwards:
         return None
     return reply(packet, question, code=NXDOMAIN)
 
 
 def refused(answer: bytes) -> bool:
-    """Whether a server outside gave up: another one may know more."""
+    """Return whether an upstream server's answer is a failure, so that the next server should be
+    asked.
+    """
     return len(answer) < _HEADER.size or answer[3] & 0x0F in {SERVFAIL, REFUSED}
 
 
-def _addresses(texts: Iterable[str], kind: int) -> list[tuple[int, bytes]]:
+def _make_records(texts: Iterable[str], kind: int) -> list[tuple[int, bytes]]:
     found = []
     for text in filter(None, texts):
         record = AAAA if ":" in text else A
@@ -141,8 +145,8 @@ def _addresses(texts: Iterable[str], kind: int) -> list[tuple[int, bytes]]:
     return found
 
 
-def _reversed_address(name: str) -> str:
-    """The address in a PTR question: 2.0.18.172.in-addr.arpa, or nibbles under ip6.arpa."""
+def _parse_reverse_name(name: str) -> str:
+    """Return the address in a PTR question: 2.0.18.172.in-addr.arpa, or nibbles under ip6.arpa."""
     lowered = name.lower()
     try:
         if lowered.endswith(".in-addr.arpa"):

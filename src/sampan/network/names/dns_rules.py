@@ -50,7 +50,7 @@ _SHOWN_CHAINS = (
 
 
 def find_ports() -> Ports | None:
-    """That the rules lead to, if they are there."""
+    """Return the UDP and TCP port that the sandbox's rules lead to; None without rules."""
     found = [
         nfchains.read_value(data)
         for rule in nfchains.list_rules(_CHAIN)
@@ -64,19 +64,21 @@ def find_ports() -> Ports | None:
 
 
 def lead_to(ports: Ports) -> None:
-    """Write the rules, in place of others. Raises OSError."""
+    """Write the rules that lead 127.0.0.11:53 to these ports, replacing earlier ones. Raises
+    OSError.
+    """
     nf.commit(
         [
             nfchains.add_table(_CHAIN.family, _CHAIN.table),
             nfchains.add_base_chain(_CHAIN, nfchains.OUTPUT, kind="nat", priority=_BEFORE_DNAT),
             # instead of replacing the table: for what is really deleted the kernel lets us wait
             nfchains.flush_chain(_CHAIN),
-            *(_redirect(*pair) for pair in zip(_PROTOCOLS, ports, strict=True)),
+            *(_make_redirect(*pair) for pair in zip(_PROTOCOLS, ports, strict=True)),
         ]
     )
 
 
-def _redirect(proto: int, port: int) -> nf.Message:
+def _make_redirect(proto: int, port: int) -> nf.Message:
     return nfchains.add_rule(
         _CHAIN,
         *_TO_SERVER,
@@ -90,7 +92,9 @@ def _redirect(proto: int, port: int) -> nf.Message:
 
 
 def show(ports: Ports) -> None:
-    """Names resolve without it: what can't be shown is left out."""
+    """Add dockerd's iptables rules for the same ports, for iptables-save to show. A failure is only
+    logged.
+    """
     (_, _, _, there), (_, _, _, back) = _SHOWN_CHAINS
     rules = [
         rule

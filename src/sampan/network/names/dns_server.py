@@ -45,7 +45,7 @@ def open_here(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.s
 
 
 class SandboxResolver:
-    """Takes over the listening sockets `udp` and `tcp` (non-blocking, bound)."""
+    """A sandbox's name server. It owns the bound, non-blocking sockets `udp` and `tcp`."""
 
     def __init__(
         self,
@@ -164,7 +164,9 @@ class SandboxResolver:
         kind: socket.SocketKind,
         exchange: Callable[[socket.socket, tuple[str, int], bytes], Awaitable[bytes]],
     ) -> bytes | None:
-        """The answer of the first server that has one; else what the last of them said, if any."""
+        """Ask the upstream servers in order; return the first good answer, else the last failure,
+        else None.
+        """
         found: bytes | None = None
         for server in self._servers():
             try:

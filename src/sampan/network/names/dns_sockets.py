@@ -18,7 +18,8 @@ from sampan.network.names.files import EMBEDDED_DNS
 def open_name_server(
     path: Path, *, visible: bool = False, restored: bool = False
 ) -> tuple[socket.socket, socket.socket]:
-    """(UDP, TCP) sockets that get what the sandbox sends to 127.0.0.11:53.
+    """Return a UDP and a TCP socket that get the sandbox's packets to 127.0.0.11:53, and write the
+    rules for that.
 
     `visible`: iptables-save is to show it. `restored`: an earlier daemon may have done all this.
     """
@@ -40,7 +41,7 @@ def open_name_server(
 
 
 def _bind(before: Ports | None) -> list[socket.socket]:
-    """On the ports from before, if they are free still."""
+    """Bind a UDP and a TCP socket at 127.0.0.11, to the ports `before` if these are still free."""
     opened: list[socket.socket] = []
     try:
         for number, kind in enumerate((socket.SOCK_DGRAM, socket.SOCK_STREAM)):

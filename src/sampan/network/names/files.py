@@ -1,4 +1,4 @@
-"""The three files of a container's /etc that say who it is: pure text, as Docker writes it.
+"""Render a container's /etc/hostname, /etc/hosts and /etc/resolv.conf as Docker does. Pure.
 
 Nothing is read or written here; `host_resolver` finds out what the host uses. The order of lines
 in resolv.conf (nameserver, search, options) is what dockerd writes and tools compare.
@@ -33,7 +33,8 @@ def hosts_file(
     extra_hosts: Sequence[tuple[str, str]] = (),
     ipv6: bool = True,
 ) -> str:
-    """`addresses` are the container's own; `extra_hosts` are (names, address) pairs in order.
+    """Render /etc/hosts. `addresses` are the container's own; `extra_hosts` are (names, address)
+    pairs.
 
     An extra entry may carry several names separated by blanks (links do). Without `ipv6` there is
     no ::1 that "localhost" could mean.
@@ -45,7 +46,7 @@ def hosts_file(
 
 
 def own_lines(hostname: str, domainname: str, addresses: Sequence[str]) -> list[str]:
-    """The full name and its first word, whether the domain came apart or within the hostname."""
+    """Return the container's own lines of /etc/hosts, each with its full and its short name."""
     full = f"{hostname}.{domainname}" if domainname else hostname
     short, dot, _ = full.partition(".")
     own = f"{full} {short}" if dot else full
@@ -53,15 +54,15 @@ def own_lines(hostname: str, domainname: str, addresses: Sequence[str]) -> list[
 
 
 def changed_lines(text: str, *, add: Sequence[str] = (), remove: Sequence[str] = ()) -> str:
-    """`text` with lines more at its end and others less; what else was written there stays."""
+    """Return `text` without the lines `remove` and with the lines `add` at its end."""
     lines = [line for line in text.splitlines(keepends=True) if line not in remove]
     if lines and not lines[-1].endswith("\n"):
         lines[-1] += "\n"
     return "".join([*lines, *(line for line in add if line not in lines)])
 
 
-def _values(text: str, keyword: str) -> list[str]:
-    """All words after `keyword`, of every line that starts with it."""
+def _read_values(text: str, keyword: str) -> list[str]:
+    """Return the words after `keyword` in all lines that start with it."""
     found: list[str] = []
     for line in text.splitlines():
         words = line.split("#")[0].split(";")[0].split()
@@ -70,8 +71,8 @@ def _values(text: str, keyword: str) -> list[str]:
     return found
 
 
-def _last_values(text: str, keyword: str) -> list[str]:
-    """`search` and `options`: resolvers take the last search line."""
+def _read_last_values(text: str, keyword: str) -> list[str]:
+    """Return the words after `keyword` in the last line that starts with it, as resolvers do."""
     found: list[str] = []
     for line in text.splitlines():
         words = line.split("#")[0].split(";")[0].split()
@@ -88,12 +89,14 @@ def _is_loopback(server: str) -> bool:
 
 
 def nameservers(text: str) -> list[str]:
-    """The servers that a resolv.conf names, in order."""
-    return _values(text, "nameserver")
+    """Return the servers that a resolv.conf names, in order."""
+    return _read_values(text, "nameserver")
 
 
 def reachable_nameservers(text: str) -> list[str]:
-    """Those that make sense in a container; Docker's public ones if none is left."""
+    """Return a resolv.conf's servers without loopback addresses; Docker's public ones if none is
+    left.
+    """
     kept = [server for server in nameservers(text) if not _is_loopback(server)]
     return kept or list(FALLBACK_SERVERS)
 
@@ -106,13 +109,13 @@ def resolv_conf(
     options: Sequence[str] = (),
     embedded: bool = False,
 ) -> str:
-    """What a container's resolv.conf says: the host's, each part overridden by what was asked for.
+    """Render a container's resolv.conf from the host's, overriding each part that is given.
 
     With `embedded` (user-defined networks) the only server is ours; it asks the others. A search
     list of just "." means none.
     """
-    domains = list(search) or _last_values(host_text, "search")
-    chosen_options = list(options) or _last_values(host_text, "options")
+    domains = list(search) or _read_last_values(host_text, "search")
+    chosen_options = list(options) or _read_last_values(host_text, "options")
     chosen = list(servers) or reachable_nameservers(host_text)
     if embedded:
         chosen = [EMBEDDED_DNS]

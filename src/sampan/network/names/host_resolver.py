@@ -1,4 +1,4 @@
-"""Where the host's own name resolution is configured."""
+"""Read the host's own DNS configuration."""
 
 import time
 from collections.abc import Callable
@@ -14,7 +14,9 @@ _FRESH_S = 5.0
 
 
 def read_host_resolv_conf(path: Path = HOST_RESOLV_CONF) -> str:
-    """The resolv.conf that containers start from; "" if the host has none."""
+    """Return the host's resolv.conf, or systemd-resolved's in place of its stub; "" if there is
+    none.
+    """
     try:
         text = path.read_text(errors="replace")
         if nameservers(text) == _STUB and _STUB_UPSTREAM.exists():

@@ -25,7 +25,7 @@ Sockets = tuple[socket.socket, socket.socket]  # UDP, TCP
 
 @dataclass(frozen=True, slots=True)
 class ResolverSettings:
-    """What a container's resolver is to be like: `servers` are its own, if it has any."""
+    """The settings of a container's resolver; `servers` are the container's own (`--dns`)."""
 
     servers: Sequence[str] = ()
     visible: bool = False  # iptables-save in the container shows the way to it
@@ -42,11 +42,11 @@ class Resolvers:
         self._resolvers: dict[str, SandboxResolver] = {}
 
     def expect(self, container_id: str, expected: ResolverSettings) -> None:
-        """Before the resolver starts."""
+        """Store the settings for the container's resolver, which starts later."""
         self._expected[container_id] = expected
 
     def find_lacking(self, container_id: str) -> ResolverSettings | None:
-        """What a resolver is to be like that isn't there yet."""
+        """Return the settings for the container's resolver; None if it runs already."""
         if container_id in self._resolvers:
             return None
         return self._expected.get(container_id, ResolverSettings())
@@ -65,13 +65,15 @@ class Resolvers:
             await self.begin(controller, container_id, sockets)
 
     async def begin(self, controller: Controller, container_id: str, sockets: Sockets) -> None:
-        """With the sockets that the controller has opened for it."""
+        """Start the container's resolver on the sockets that the controller opened."""
         udp, tcp = sockets
         expected = self._expected.get(container_id, ResolverSettings())
         explicit = expected.servers
 
         def view() -> View:
-            """Its own servers may be in a network that leads nowhere; the host's are outside."""
+            """Return the container's view. Queries go to its own servers even from an internal
+            network.
+            """
             seen = controller.view(container_id)
             return replace(seen, forwards=True) if explicit else seen
 
@@ -98,7 +100,7 @@ class Resolvers:
             await resolver.aclose()
 
     async def forget(self, container_id: str) -> None:
-        """The sandbox goes."""
+        """Stop the container's resolver and drop its settings."""
         await self.stop(container_id)
         self._expected.pop(container_id, None)
 

@@ -1,4 +1,4 @@
-"""Who is called what in which network: the data that name resolution answers from.
+"""The names and addresses of endpoints by network, from which DNS queries are answered.
 
 Written by the networking thread, read by the event loop: readers see a network's table before or
 after a change, never half of it, because a change replaces the table. Names are compared without
@@ -20,7 +20,7 @@ HOST_NAMES = ("host.docker.internal", "gateway.docker.internal")
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """What one sandbox sees: its networks (id -> name) in order, and names of its own (links)."""
+    """One sandbox's view of names: its networks (id -> name) in order, its links, and the host."""
 
     networks: Mapping[str, str] = field(default_factory=dict)
     links: Mapping[tuple[str, str], str] = field(default_factory=dict)  # (network, alias) -> name
@@ -29,7 +29,7 @@ class View:
 
 
 class NameTable:
-    """Names and addresses of all endpoints in networks that resolve names."""
+    """The names and addresses of all endpoints in networks that resolve names."""
 
     def __init__(self) -> None:
         self._names: dict[str, _Table] = {}
@@ -39,27 +39,27 @@ class NameTable:
 
     def add(self, endpoint: Endpoint) -> None:
         """Register all names of `endpoint`; what an endpoint of that id had before is replaced."""
-        names, addresses = self._without(endpoint)
-        for name in _spellings(endpoint):
+        names, addresses = self._copy_without(endpoint)
+        for name in _list_names(endpoint):
             names[name] = (*names.get(name, ()), endpoint)
         addresses |= {text: endpoint for text in (endpoint.ipv4, endpoint.ipv6) if text}
         self._known[endpoint.id] = endpoint
         self._publish(endpoint.network_id, names, addresses)
 
     def remove(self, endpoint: Endpoint) -> None:
-        names, addresses = self._without(endpoint)
+        names, addresses = self._copy_without(endpoint)
         self._known.pop(endpoint.id, None)
         self._publish(endpoint.network_id, names, addresses)
 
-    def _without(
+    def _copy_without(
         self, endpoint: Endpoint
     ) -> tuple[dict[str, tuple[Endpoint, ...]], dict[str, Endpoint]]:
-        """The names and addresses of its network, less those that this endpoint was added with."""
+        """Return copies of the network's names and addresses, without those of this endpoint."""
         names = dict(self._names.get(endpoint.network_id, _EMPTY))
         addresses = dict(self._addresses.get(endpoint.network_id, {}))
         before = self._known.get(endpoint.id)
         if before is not None:
-            for name in _spellings(before):
+            for name in _list_names(before):
                 names[name] = tuple(one for one in names[name] if one.id != endpoint.id)
                 if not names[name]:
                     del names[name]
@@ -76,7 +76,9 @@ class NameTable:
             self._addresses.pop(network, None)
 
     def set_far(self, network: str, names: _Table, addresses: Mapping[str, Endpoint]) -> None:
-        """What the swarm says of a network: goes before the endpoints of this node."""
+        """Set the swarm's names and addresses of a network; they take precedence over local
+        endpoints.
+        """
         self._far[network] = names, addresses
 
     def drop_far(self, network: str) -> None:
@@ -87,7 +89,7 @@ class NameTable:
         return far.get(name) or self._names.get(network, _EMPTY).get(name)
 
     def resolve(self, view: View, name: str) -> tuple[Endpoint, ...]:
-        """Endpoints called `name` (or `name.network`) as seen from a sandbox; () if none is."""
+        """Return the endpoints that a sandbox knows as `name` or `name.network`."""
         asked = name.rstrip(".").lower()
         for network, network_name in view.networks.items():
             wanted = view.links.get((network, asked), asked)
@@ -99,7 +101,7 @@ class NameTable:
         return ()
 
     def reverse(self, view: View, address: str) -> str:
-        """`name.network` of the endpoint that has `address`, or ""."""
+        """Return `name.network` of the endpoint that has `address`, or ""."""
         for network, network_name in view.networks.items():
             _, far = self._far.get(network, (_EMPTY, {}))
             found = far.get(address) or self._addresses.get(network, {}).get(address)
@@ -108,6 +110,6 @@ class NameTable:
         return ""
 
 
-def _spellings(endpoint: Endpoint) -> Iterable[str]:
-    """Its names as the table has them, each once."""
+def _list_names(endpoint: Endpoint) -> Iterable[str]:
+    """Return the endpoint's DNS names in lower case, each once."""
     return dict.fromkeys(name.lower() for name in endpoint.dns_names)

@@ -1,4 +1,4 @@
-"""What the swarm says, carried out: at once what can be, and what takes longer in its time.
+"""Apply the swarm's topology to this node, and finish the slow parts later.
 
     apply -> Overlays (on the networking thread) -> relays of the mesh follow its ports
                           '-> large networks: the rest of it is written a little later (catch_up)
@@ -35,21 +35,21 @@ class Applier:
         self._carried = 0  # the doors of the mesh that relays know
 
     async def resume(self) -> None:
-        """All running containers are restored."""
+        """Apply the stored topology; call it when all running containers are restored."""
         await self._call(self._overlays.resume)
-        await self._carry()
+        await self._update_relays()
 
     async def apply(self, topology: Topology, *, thorough: bool) -> Sequence[str]:
         problems: list[str] = [*await self._call(self._overlays.apply, topology, thorough=thorough)]
-        await self._carry()
+        await self._update_relays()
         if await self._call(self._mesh.let_go):
             problems = [*await self._call(self._overlays.apply, topology)]
-            await self._carry()
+            await self._update_relays()
         self._look_for_late()
         return problems
 
-    async def _carry(self) -> None:
-        """Relays for what rules can't lead into the mesh."""
+    async def _update_relays(self) -> None:
+        """Start and stop relays for the mesh's ports that rules can't translate."""
         doors = self._mesh.doors
         if doors != self._carried:
             self._carried = doors
@@ -60,7 +60,7 @@ class Applier:
             self._late.set()
 
     async def catch_up(self) -> None:
-        """Until cancelled."""
+        """Write the postponed rules of large networks whenever they are due, until cancelled."""
         while True:
             await self._late.wait()
             self._late.clear()
@@ -69,7 +69,7 @@ class Applier:
                 await self._call(self._overlays.catch_up)
 
     async def watch_nodes(self) -> None:
-        """Until cancelled: who doesn't answer is avoided."""
+        """Probe the other nodes and route around silent ones, until cancelled."""
         watch = NodeWatch(
             nodes=self._overlays.other_nodes,
             inside=partial(self._call, self._mesh.enter),

@@ -1,4 +1,4 @@
-"""Places of plain containers in the swarm's networks: who gives them.
+"""The interface by which plain containers get addresses in the swarm's networks.
 
 A task of a service comes with its address. A container that a user runs in an attachable network
 has none: `NetworkService.join` asks the attacher, who asks the swarm, and the place is given up
@@ -13,7 +13,7 @@ from sampan.lib.dataclass import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """When it is there, so is the network on this node."""
+    """A container's addresses in a network of the swarm, which exists on this node by then."""
 
     network_id: str
     address: str
@@ -29,10 +29,11 @@ class NoPlace(Unavailable):
 
 class Attacher(Protocol):
     async def attach(self, network: str, container_id: str, names: tuple[str, ...]) -> Place:
-        """By the network's id or name; asking again is fine. Raises NoSuchNetwork, Denied,
-        NoPlace."""
+        """Ask the swarm for addresses in the network with this id or name. Idempotent. Raises
+        NoSuchNetwork, Denied, NoPlace.
+        """
         ...
 
     def left(self, container_id: str) -> None:
-        """The container left a network, or all."""
+        """Report that the container has left one or all of its networks."""
         ...

@@ -1,4 +1,5 @@
-"""Ways to the rules in sandboxes, kept open: networks of hundreds of services change all the time.
+"""Keep netfilter sockets into sandboxes open, since the rules of large networks change all the
+time.
 
 Entering a sandbox, opening a channel and above all closing it (the kernel waits until it has taken
 everything apart) costs several times what a change itself does. An open channel keeps its namespace
@@ -21,7 +22,7 @@ class Channels:
         self._open: dict[str, socket.socket] = {}  # by container
 
     def commit(self, container_id: str, path: Path, changes: list[Message]) -> None:
-        """All or none, in that sandbox. Raises NetlinkError, OSError."""
+        """Apply the changes as one transaction in the container's sandbox. Raises OSError."""
         if not changes:
             return
         channel = self._open.pop(container_id, None)
@@ -36,7 +37,7 @@ class Channels:
         self._open[container_id] = channel
 
     def close(self, container_id: str) -> None:
-        """None open is fine."""
+        """Close the container's socket, if one is open."""
         channel = self._open.pop(container_id, None)
         if channel is not None:
             channel.close()

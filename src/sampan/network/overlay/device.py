@@ -40,8 +40,9 @@ _BATCH = 100  # requests whose answers fit a socket's buffer
 
 @dataclass(slots=True)
 class Underlay:
-    """Where tunnels of this node begin; `vtep` is "" until the swarm has said. Those of encrypted
-    networks begin in the namespace `encrypted` (see encryption)."""
+    """This node's tunnel end; `vtep` is "" until the swarm names it. Encrypted tunnels begin in the
+    namespace `encrypted`.
+    """
 
     encrypted: Path
     vtep: str = ""
@@ -53,7 +54,7 @@ def bridge_name(prefix: str, vni: int) -> str:
 
 
 def vxlan_name(network: Network) -> str:
-    """`ovb1001` -> `ovx1001`."""
+    """Return the name of the network's VXLAN device: `ovx1001` for the bridge `ovb1001`."""
     vni = f"{vni_of(network):x}"
     return f"{network.bridge_name.removesuffix(f'b{vni}')}x{vni}"
 
@@ -63,7 +64,7 @@ def vni_of(network: Network) -> int:
 
 
 def underlay_mtu(netlink: Netlink, vtep: str) -> int:
-    """Of the interface that has the tunnel end's address."""
+    """Return the MTU of the interface that has the address `vtep`; 1500 if none has."""
     for index, entry in netlink.addresses():
         if str(entry.ip) == vtep:
             link = netlink.find_link_at(index)
@@ -72,7 +73,9 @@ def underlay_mtu(netlink: Netlink, vtep: str) -> int:
 
 
 def ensure_overlay(netlink: Netlink, network: Network, underlay: Underlay, undo: ExitStack) -> int:
-    """Returns the bridge's index. `undo` takes back what wasn't there before."""
+    """Create the network's bridge and VXLAN device where missing, push their removal on `undo`, and
+    return the bridge's index.
+    """
     link = netlink.find_link(network.bridge_name)
     found = rtneigh.find_vxlan(netlink, vxlan_name(network))
     if not underlay.vtep and (link is None or found is None):
@@ -100,7 +103,7 @@ def _ensure_vxlan(
     found = rtneigh.find_vxlan(netlink, name)
     if found and found[1] == wanted:
         if network.enable_ipv6:
-            _let_know_ipv6(name)
+            _enable_ipv6(name)
         return
     remove_vxlan(netlink, network)
     undo.callback(attempt, remove_vxlan, netlink, network, what="undo a tunnel")
@@ -119,18 +122,22 @@ def _ensure_vxlan(
         ) from error
     ensure_sysctl(f"net/ipv6/conf/{name}/disable_ipv6", "1")
     if network.enable_ipv6:
-        _let_know_ipv6(name)
+        _enable_ipv6(name)
 
 
-def _let_know_ipv6(name: str) -> None:
-    """The device gets no address, but may have neighbours that it answers for."""
+def _enable_ipv6(name: str) -> None:
+    """Enable IPv6 on a VXLAN device without giving it an address, so that it answers for
+    neighbours.
+    """
     ensure_sysctl(f"net/ipv6/conf/{name}/addr_gen_mode", "1")
     ensure_sysctl(f"net/ipv6/conf/{name}/accept_ra", "0")
     ensure_sysctl(f"net/ipv6/conf/{name}/disable_ipv6", "0")
 
 
 def _create_encrypted(wanted: rtneigh.Vxlan, path: Path) -> None:
-    """Never in the clear: without the namespace there is no way for its tunnels."""
+    """Create a VXLAN device whose tunnels begin in WireGuard's namespace. Raises Unavailable
+    without that.
+    """
     if not namespaces.is_netns(path):
         raise Unavailable("there is no encrypted way to other nodes")
     home = namespaces.open_netns(namespaces.OWN)
@@ -142,7 +149,7 @@ def _create_encrypted(wanted: rtneigh.Vxlan, path: Path) -> None:
 
 
 def remove_vxlan(netlink: Netlink, network: Network) -> None:
-    """Not there is fine."""
+    """Delete the network's VXLAN device, if it exists."""
     link = netlink.find_link(vxlan_name(network))
     if link is not None:
         netlink.execute(rt.delete_link(link.index))
@@ -155,7 +162,7 @@ def remove_overlay(netlink: Netlink, network: Network) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Entries:
-    """What the device with that index was told: MACs by address, tunnel ends by MAC."""
+    """The entries that were written to a VXLAN device: MACs by address, tunnel ends by MAC."""
 
     index: int
     macs: Mapping[str, str]
@@ -194,8 +201,11 @@ def sync_peers(
     ]
     sets = [
         # the way first: who is told the MAC may use it at once
-        *(rtneigh.set_tunnel(index, mac, end) for mac, end in _news(ends, known.ends)),
-        *(rtneigh.set_neighbour(index, address, mac) for address, mac in _news(macs, known.macs)),
+        *(rtneigh.set_tunnel(index, mac, end) for mac, end in _list_changed(ends, known.ends)),
+        *(
+            rtneigh.set_neighbour(index, address, mac)
+            for address, mac in _list_changed(macs, known.macs)
+        ),
     ]
     for request in drops:
         with suppress(NetlinkError):  # gone by itself
@@ -204,7 +214,7 @@ def sync_peers(
     return Entries(index, macs, ends)
 
 
-def _news(wanted: Mapping[str, str], known: Mapping[str, str]) -> list[tuple[str, str]]:
+def _list_changed(wanted: Mapping[str, str], known: Mapping[str, str]) -> list[tuple[str, str]]:
     return [(key, value) for key, value in wanted.items() if known.get(key) != value]
 
 

@@ -45,7 +45,7 @@ class NoWireGuard(Unsupported):
 
 
 class EncryptedPath:
-    """`key_path`: where this node's key is kept; `path`: of the namespace."""
+    """The WireGuard device in the namespace at `path`; this node's key is kept at `key_path`."""
 
     def __init__(self, path: Path, key_path: Path | None) -> None:
         self.path = path
@@ -55,13 +55,17 @@ class EncryptedPath:
         self._end = ("", 0)
 
     def public_key(self) -> str:
-        """Of this node; "" when it can't encrypt."""
+        """Return this node's public key, creating the key if needed; "" if the node can't
+        encrypt.
+        """
         if self._key_path is None or not self._is_able():
             return ""
-        return base64.b64encode(self._key().public_key().public_bytes_raw()).decode()
+        return base64.b64encode(self._ensure_key().public_key().public_bytes_raw()).decode()
 
     def ensure(self, name: str, vtep: str, port: int, mtu: int) -> None:
-        """For a network of that name. Raises NoWireGuard."""
+        """Create the namespace and its WireGuard device, for the network `name`. Raises
+        NoWireGuard.
+        """
         if not self._is_able():
             raise NoWireGuard(name)
         if self._end == (vtep, port):
@@ -93,13 +97,15 @@ class EncryptedPath:
             netlink.execute(rtroutes.replace_default_route(IPv4Address("0.0.0.0"), index))
 
     def sync(self, keys: Mapping[str, str]) -> None:
-        """Exactly these nodes are spoken with: public keys by tunnel end, this node's too."""
+        """Make exactly these nodes WireGuard's peers. `keys` has public keys by tunnel end, this
+        node's too.
+        """
         own, port = self._end
         wanted = {end: key for end, key in keys.items() if end != own}
         if not own or wanted == self._known:
             return
         known, self._known = self._known, None
-        private = self._key().private_bytes_raw()
+        private = self._ensure_key().private_bytes_raw()
         news = [
             wireguard.Peer(base64.b64decode(key), end, port + 1)
             for end, key in wanted.items()
@@ -118,12 +124,12 @@ class EncryptedPath:
         self._known = wanted
 
     def remove(self) -> None:
-        """Not there is fine."""
+        """Remove the namespace with its device, if it exists."""
         namespaces.remove_netns(self.path)
         self._end, self._known = ("", 0), None
 
     def forget(self) -> None:
-        """The node has left its swarm: the next one knows it by another key."""
+        """Remove the namespace and this node's key, after the node has left its swarm."""
         self.remove()
         if self._key_path is not None:
             with suppress(OSError):
@@ -135,7 +141,7 @@ class EncryptedPath:
             log.info(fields("overlay.encryption", wireguard=self._able))
         return self._able
 
-    def _key(self) -> "X25519PrivateKey":
+    def _ensure_key(self) -> "X25519PrivateKey":
         from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
         assert self._key_path is not None

@@ -68,7 +68,9 @@ class Mesh:
     def apply(
         self, state: OverlayState | None, ports: tuple[MeshPort, ...], *, thorough: bool = False
     ) -> list[str]:
-        """What couldn't be done; without `state` this node isn't in the ingress network."""
+        """Set up the ingress sandbox and its ports, and return the failures; without `state`,
+        remove both.
+        """
         if state is None or not state.node_address:
             self.remove()
             return []
@@ -91,18 +93,20 @@ class Mesh:
             self.doors += 1
 
     def let_go(self) -> bool:
-        """Relays have followed: what they held can be published again. Whether they held any."""
+        """Allow withdrawn ports to be published again, once relays have closed them. Return whether
+        there were any.
+        """
         held = bool(self._withdrawn)
         self._withdrawn.clear()
         return held
 
     @property
     def relayed(self) -> dict[int, int]:
-        """Versions of the PROXY protocol by published port."""
+        """The versions of the PROXY protocol, by published port."""
         return {port.published: port.proxy_protocol for port in self._ports or ()}
 
     def enter(self, act: Callable[[], None]) -> None:
-        """`act` in the ingress sandbox, if there is one."""
+        """Call `act` in the ingress sandbox's network namespace, if there is a sandbox."""
         if self._endpoint is not None:
             with namespaces.entered_path(self._path):
                 act()
@@ -131,7 +135,9 @@ class Mesh:
         return made
 
     def _take_up(self, state: OverlayState, ports: Iterable[MeshPort]) -> Endpoint | None:
-        """The sandbox of an earlier daemon, if it is whole."""
+        """Adopt the ingress sandbox of an earlier daemon and return its endpoint; None if it is
+        incomplete.
+        """
         if not namespaces.is_netns(self._path):
             return None
         face = sandbox.find_face(self._path, ip_interface(state.node_address).network)
@@ -171,7 +177,9 @@ class Mesh:
         self._round += 1
         turn = first_turn(endpoint.ipv4, self._round)
         with namespaces.entered_path(self._path), Nft() as nft:
-            text = mesh_text(endpoint.interface, ports, turn, _surroundings(endpoint.interface))
+            text = mesh_text(
+                endpoint.interface, ports, turn, _read_surroundings(endpoint.interface)
+            )
             nft.run(text)
             forget_udp_ports(
                 {
@@ -219,8 +227,8 @@ class Mesh:
         self.doors += relayed
 
 
-def _surroundings(interface: str) -> Surroundings:
-    """Seen from the sandbox."""
+def _read_surroundings(interface: str) -> Surroundings:
+    """Return the subnets and the MTU of the ingress sandbox, in which the thread must be."""
     with Netlink() as netlink:
         subnets = {str(each.network) for _, each in netlink.addresses(version=4)}
         return Surroundings(tuple(sorted(subnets)), netlink.get_link(interface).mtu)

@@ -1,4 +1,4 @@
-"""What this node is told of overlay networks: immutable records, whole each time.
+"""The records in which the swarm describes overlay networks to a node, whole each time.
 
 A swarm's manager makes the states of networks and sends them as they are (swarm/networkstate);
 `Topology` is also what the node keeps on disk. Nodes of other versions read both: a field may come
@@ -27,7 +27,9 @@ class OverlayPeer(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class OverlayService(msgspec.Struct, frozen=True, omit_defaults=True):
-    """With `vip`: the names mean it, and it leads to the backends in turn; else names mean them."""
+    """A service in a network. Its names resolve to `vip`, which balances over the backends, or else
+    to the backends.
+    """
 
     name: str
     aliases: tuple[str, ...] = ()
@@ -38,7 +40,7 @@ class OverlayService(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class OverlayName(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Names of one container: a task's, or those that a plain container was attached with."""
+    """The DNS names and addresses of one task or attached container."""
 
     names: tuple[str, ...]
     address: str
@@ -69,7 +71,7 @@ class OverlayState(msgspec.Struct, frozen=True, omit_defaults=True):
     ipv6: bool = False
 
     def network(self, bridge_name: str, mtu: int) -> Network:
-        """As the table of networks has it."""
+        """Return this network as a record for the local table of networks."""
         gateways = (*self.gateways, *[""] * len(self.subnets))
         pairs = zip(self.subnets, gateways, strict=False)
         return Network(
@@ -103,7 +105,9 @@ class MeshPort(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Topology(msgspec.Struct, frozen=True, omit_defaults=True):
-    """All that this node is to have; `vtep` and the UDP `port` are its own tunnel end."""
+    """All overlay networks and mesh ports of this node; `vtep` and the UDP `port` are its own
+    tunnel end.
+    """
 
     vtep: str = ""
     port: int = 4789

@@ -1,4 +1,4 @@
-"""What the names of one overlay network mean. Pure.
+"""Compute the DNS names of one overlay network. Pure.
 
     web             the service's VIP, or the addresses of all its backends (DNS round robin)
     alias           the same
@@ -19,26 +19,30 @@ Meanings = tuple[Mapping[str, tuple[Endpoint, ...]], Mapping[str, Endpoint]]
 
 
 def meanings(state: OverlayState) -> Meanings:
-    """(endpoints by lower-case name, endpoint by address): stand-ins for containers anywhere."""
+    """Return the network's names and addresses as placeholder endpoints: by lower-case name, and by
+    address.
+    """
     names: dict[str, tuple[Endpoint, ...]] = {}
     addresses: dict[str, Endpoint] = {}
-    for name, found in _all(state):
-        entries = tuple(_stand_in(state.id, state.name, name, each) for each in found if each)
+    for name, found in _list_names(state):
+        entries = tuple(
+            _make_placeholder(state.id, state.name, name, each) for each in found if each
+        )
         if entries:
             names[name.lower()] = (*names.get(name.lower(), ()), *entries)
     for service in state.services:
         for address in filter(None, (service.vip, service.vip6)):
-            addresses[address] = _stand_in(state.id, state.name, service.name, address)
+            addresses[address] = _make_placeholder(state.id, state.name, service.name, address)
     for task in state.tasks:
         for address in filter(None, (task.address, task.address6)):
-            addresses[address] = _stand_in(state.id, state.name, task.names[0], address)
+            addresses[address] = _make_placeholder(state.id, state.name, task.names[0], address)
     return names, addresses
 
 
-def _all(state: OverlayState) -> Iterator[tuple[str, tuple[str, ...]]]:
+def _list_names(state: OverlayState) -> Iterator[tuple[str, tuple[str, ...]]]:
     for service in state.services:
         backends = (*service.backends, *service.backends6)
-        meant = _virtual(service) if service.vip else backends
+        meant = _list_vips(service) if service.vip else backends
         for name in dict.fromkeys((service.name, *service.aliases)):
             yield name, meant
             yield f"tasks.{name}", backends
@@ -47,15 +51,14 @@ def _all(state: OverlayState) -> Iterator[tuple[str, tuple[str, ...]]]:
             yield name, (task.address, task.address6)
 
 
-def _virtual(service: OverlayService) -> tuple[str, ...]:
-    """Tasks from before their network's nodes knew IPv6 have no such address: nobody is led to an
-    address where none of them answers."""
+def _list_vips(service: OverlayService) -> tuple[str, ...]:
+    """Return a service's virtual addresses, without the IPv6 one if none of its tasks has IPv6."""
     lame = service.backends and not service.backends6
     return (service.vip,) if lame else (service.vip, service.vip6)
 
 
 @lru_cache(maxsize=1 << 14)  # of a large network's names few change at a time
-def _stand_in(network_id: str, network_name: str, name: str, address: str) -> Endpoint:
+def _make_placeholder(network_id: str, network_name: str, name: str, address: str) -> Endpoint:
     six = ":" in address
     return Endpoint(
         id=address,

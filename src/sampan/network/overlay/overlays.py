@@ -1,4 +1,4 @@
-"""The swarm's networks on this node: brought to what the swarm says, whole each time.
+"""Bring the swarm's networks on this node to the state that the swarm describes.
 
 `apply` takes a complete `Topology` and does the difference: networks that come stand up (bridge,
 tunnel), peers become entries of the tunnel's tables, names and virtual addresses are replaced, the
@@ -69,7 +69,7 @@ class Overlays:
         self._controller = controller
         self._outlets = outlets
         self._mesh = mesh
-        self._encryption = EncryptedPath(settings.encrypted_path, _key_path(settings))
+        self._encryption = EncryptedPath(settings.encrypted_path, _locate_key(settings))
         self._topology = Topology()
         self._silent: frozenset[str] = frozenset()  # tunnel ends of nodes that don't answer
         self._known: dict[str, OverlayState] = {}  # as applied, by network id
@@ -80,7 +80,9 @@ class Overlays:
     # --- a start of the daemon -----------------------------------------------------------
 
     def load(self) -> None:
-        """Names and addresses as the swarm said last; containers are not restored yet."""
+        """Load the stored topology's names and virtual addresses, before containers are
+        restored.
+        """
         path = self._settings.topology_path
         if path is None or not path.exists():
             return
@@ -96,20 +98,22 @@ class Overlays:
             self._vips.set(state.id, Served(state.vni, state.services, state.ipv6), {})
 
     def resume(self) -> None:
-        """All containers are restored: everything is brought to what the swarm said last."""
+        """Apply the stored topology to the kernel, after all containers are restored."""
         for problem in self.apply(self._topology, thorough=True):
             log.warning(fields("overlay.problem", reason=problem))
 
     # --- changes -------------------------------------------------------------------------
 
     def apply(self, topology: Topology, *, thorough: bool = False) -> list[str]:
-        """Returns what couldn't be done, in words."""
+        """Store and apply a topology, and return the failures. With `thorough`, check unchanged
+        networks too.
+        """
         if thorough:
             self._known.clear()
             self._entries.clear()
             self._underlay_mtu = 0
         problems: list[str] = []
-        self._try(problems, self._keep, topology)  # on a full disk the network goes on
+        self._try(problems, self._store, topology)  # on a full disk the network goes on
         self._topology = topology
         self._set_underlay(topology)
         if topology.networks:
@@ -126,7 +130,7 @@ class Overlays:
         return problems
 
     def avoid(self, silent: frozenset[str]) -> None:
-        """Nothing leads to the nodes with these tunnel ends; to all others as the swarm says."""
+        """Stop leading traffic to the nodes with these tunnel ends, and resume it to all others."""
         if silent == self._silent:
             return
         log.warning(fields("overlay.silent_nodes", ends=",".join(sorted(silent)) or "none"))
@@ -136,15 +140,15 @@ class Overlays:
 
     @property
     def late_s(self) -> float | None:
-        """How long to wait before `catch_up` is due; None: nothing is late."""
+        """The seconds until `catch_up` is due; None if no rules are postponed."""
         return self._vips.late_s
 
     def catch_up(self) -> None:
         for network_id in self._vips.late():
-            self._vips.catch_up(network_id, self._sandboxes(network_id))
+            self._vips.catch_up(network_id, self._list_sandboxes(network_id))
 
     def other_nodes(self) -> dict[str, str]:
-        """Their addresses in the ingress network, by tunnel end."""
+        """Return the other nodes' addresses in the ingress network, by tunnel end."""
         return {peer.vtep: peer.address for peer in other_nodes(self._topology)}
 
     def _try(self, problems: list[str], step: Callable[..., object], *args: object) -> None:
@@ -156,7 +160,7 @@ class Overlays:
     def _apply_one(self, state: OverlayState) -> None:
         underlay = self._provisioner.underlay
         bridge = overlay_device.bridge_name(self._settings.overlay_prefix, state.vni)
-        network = state.network(bridge, state.mtu or self._mtu(state))
+        network = state.network(bridge, state.mtu or self._compute_mtu(state))
         self._provisioner.adopt(network)
         entries = self._entries.pop(state.id, None)
         self._entries[state.id] = overlay_device.sync_peers(
@@ -164,7 +168,7 @@ class Overlays:
         )
         self._names.set_far(state.id, *meanings(state))
         self._vips.set(
-            state.id, Served(state.vni, state.services, state.ipv6), self._sandboxes(state.id)
+            state.id, Served(state.vni, state.services, state.ipv6), self._list_sandboxes(state.id)
         )
         self._known[state.id] = state
 
@@ -174,37 +178,37 @@ class Overlays:
         self._ways.set(ingress, led.mesh, there)
         return self._mesh.apply(ingress, led.mesh, thorough=thorough)
 
-    def _mtu(self, state: OverlayState) -> int:
+    def _compute_mtu(self, state: OverlayState) -> int:
         below = OVERHEAD_BYTES if OPTION_ENCRYPTED in state.options else 0
-        return self._whole_mtu() - below - overlay_device.OVERHEAD_BYTES
+        return self._get_underlay_mtu() - below - overlay_device.OVERHEAD_BYTES
 
-    def _whole_mtu(self) -> int:
-        """Of the underlay."""
+    def _get_underlay_mtu(self) -> int:
+        """Return the MTU of the interface below the tunnels."""
         if not self._underlay_mtu:
             vtep = self._provisioner.underlay.vtep
             self._underlay_mtu = overlay_device.underlay_mtu(self._netlink, vtep)
         return self._underlay_mtu
 
     def _encrypt(self, networks: Iterable[OverlayState]) -> None:
-        """The way for encrypted networks, before these: without it they have none."""
+        """Set up WireGuard and its peers, if one of the networks is encrypted."""
         encrypted = [state for state in networks if OPTION_ENCRYPTED in state.options]
         if encrypted:
             underlay = self._provisioner.underlay
-            mtu = self._whole_mtu() - OVERHEAD_BYTES
+            mtu = self._get_underlay_mtu() - OVERHEAD_BYTES
             self._encryption.ensure(encrypted[0].name, underlay.vtep, underlay.port, mtu)
             keys = {end: key for state in encrypted for end, key in state.keys.items()}
             self._encryption.sync(keys)
 
     def public_key(self) -> str:
-        """For encrypted networks; "" when this node can't be in any."""
+        """Return this node's WireGuard key; "" if it can't join encrypted networks."""
         return self._encryption.public_key()
 
-    def _sandboxes(self, network_id: str) -> dict[str, Path]:
+    def _list_sandboxes(self, network_id: str) -> dict[str, Path]:
         root = self._settings.netns_root
         return {one: root / one for one in self._controller.containers_on(network_id)}
 
     def _retire(self, wanted: set[str], problems: list[str]) -> None:
-        for network in self._table.standing():
+        for network in self._table.list_with_devices():
             if network.driver != OVERLAY or network.id in wanted:
                 continue
             if self._controller.containers_on(network.id):  # somebody is still leaving
@@ -216,17 +220,20 @@ class Overlays:
             self._entries.pop(network.id, None)
 
     def close(self) -> None:
-        """The daemon ends; what the kernel has goes on."""
+        """Close sockets and threads; devices and rules keep working."""
         self._vips.close()
 
     def withdraw(self) -> None:
-        """The daemon ends and takes everything with it: bridges go with the other bridges."""
+        """Remove the ingress sandbox and WireGuard's namespace; the provisioner removes the
+        bridges.
+        """
         self._mesh.remove()
         self._encryption.remove()
 
     def lacks_place(self, request: EndpointRequest) -> bool:
-        """Whether the swarm has to be asked first: it has such a network perhaps, or has it and
-        didn't give the address to anybody of this node."""
+        """Return whether the swarm must be asked first: the network is unknown here, or is an
+        overlay in which the requested address isn't this node's.
+        """
         try:
             network = self._table.get(request.network_id)
         except NoSuchNetwork:
@@ -242,15 +249,15 @@ class Overlays:
 
     def destroy_sandbox(self, container_id: str) -> None:
         self._controller.destroy(container_id)
-        self._settle()
+        self._retire_unused()
 
     def leave(self, container_id: str, network_id: str) -> Endpoint:
         endpoint = self._controller.leave(container_id, network_id)
-        self._settle()
+        self._retire_unused()
         return endpoint
 
-    def _settle(self) -> None:
-        """Somebody left: networks that only waited for that go."""
+    def _retire_unused(self) -> None:
+        """Remove the networks that the swarm has dropped and the last container has left."""
         problems: list[str] = []
         self._retire({state.id for state in self._topology.networks}, problems)
         for problem in problems:
@@ -265,7 +272,7 @@ class Overlays:
             self._provisioner.underlay.vtep = topology.vtep
             self._provisioner.underlay.port = topology.port
 
-    def _keep(self, topology: Topology) -> None:
+    def _store(self, topology: Topology) -> None:
         path = self._settings.topology_path
         if path is None or topology == self._kept:
             return
@@ -277,6 +284,6 @@ class Overlays:
         self._kept = topology
 
 
-def _key_path(settings: NetworkSettings) -> Path | None:
-    """Beside what the swarm said last."""
+def _locate_key(settings: NetworkSettings) -> Path | None:
+    """Return the path of this node's WireGuard key, beside the stored topology."""
     return settings.topology_path and settings.topology_path.with_name("encryption.key")

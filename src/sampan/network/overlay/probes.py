@@ -29,8 +29,9 @@ _HEADER = struct.Struct("!BBHHH")  # type, code, checksum, identifier, number
 
 
 class NodeWatch:
-    """`nodes`: addresses to ask, by tunnel end. `inside`: calls a function in the ingress sandbox,
-    if there is one. `tell`: who is silent, whenever that has changed."""
+    """A prober of other nodes. `nodes` gives their addresses by tunnel end, `inside` calls a
+    function in the ingress sandbox, and `tell` gets the silent nodes after each change.
+    """
 
     def __init__(
         self,
@@ -48,11 +49,11 @@ class NodeWatch:
         self._trouble = ""  # told last
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Probe the nodes once a period, until cancelled."""
         await self._tell(self._silence.silent)  # who was silent before this began
         while True:
             nodes = self._nodes()
-            asked = self._turn(nodes)
+            asked = self._choose_next(nodes)
             answered = await self._ask(asked) if asked else None
             before = self._silence.silent
             if answered is None:
@@ -65,7 +66,9 @@ class NodeWatch:
                 await self._tell(self._silence.silent)
 
     async def _ask(self, nodes: Mapping[str, str]) -> set[str] | None:
-        """None: nobody could be asked."""
+        """Probe the nodes and return the tunnel ends that answered; None if no probe could be
+        sent.
+        """
         try:
             await self._inside(self._open)
             return None if self._door is None else await ask(self._door, nodes)
@@ -80,11 +83,11 @@ class NodeWatch:
                 self._door = None
 
     def _open(self) -> None:
-        """In another thread, whose socket belongs to the namespace it is in."""
+        """Open the raw socket; runs on the networking thread, inside the ingress sandbox."""
         self._door = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
         self._door.setblocking(False)
 
-    def _turn(self, nodes: Mapping[str, str]) -> dict[str, str]:
+    def _choose_next(self, nodes: Mapping[str, str]) -> dict[str, str]:
         if len(nodes) <= AT_ONCE:
             return dict(nodes)
         ordered = sorted(nodes.items())
@@ -94,7 +97,9 @@ class NodeWatch:
 
 
 async def ask(door: socket.socket, nodes: Mapping[str, str]) -> set[str]:
-    """Those that answered within the period, which this takes in any case."""
+    """Send an echo request to each node, wait one period, and return the tunnel ends that
+    answered.
+    """
     token, ends = secrets.token_bytes(16), {address: end for end, address in nodes.items()}
     for address in ends:
         # no way to a node is no answer; a full buffer neither
@@ -118,16 +123,16 @@ async def ask(door: socket.socket, nodes: Mapping[str, str]) -> set[str]:
 def echo(token: bytes) -> bytes:
     identifier = int.from_bytes(token[:2], "big")
     bare = _HEADER.pack(_ECHO, 0, 0, identifier, 1) + token
-    return _HEADER.pack(_ECHO, 0, _checksum(bare), identifier, 1) + token
+    return _HEADER.pack(_ECHO, 0, _compute_checksum(bare), identifier, 1) + token
 
 
 def _is_reply(packet: bytes, token: bytes) -> bool:
-    """A packet as raw sockets have it: with its IP header."""
+    """Return whether the IP packet is an echo reply that carries `token`."""
     begin = (packet[0] & 15) * 4
     return packet[begin : begin + 1] == bytes([_REPLY]) and packet[begin + 8 :] == token
 
 
-def _checksum(message: bytes) -> int:
+def _compute_checksum(message: bytes) -> int:
     words: Sequence[Any] = struct.unpack(f"!{len(message) // 2}H", message)
     total = sum(words)
     total = (total & 0xFFFF) + (total >> 16)

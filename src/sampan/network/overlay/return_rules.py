@@ -18,7 +18,9 @@ _MARK, _MASK = 0x5A000000, 0xFF000000
 
 
 def mark_of(node: str) -> int:
-    """Of a node's address in ingress; also the number of its routing table."""
+    """Return the packet mark for a node's ingress address; it also numbers the node's routing
+    table.
+    """
     return _MARK | (int(IPv4Address(node)) & ~_MASK)
 
 

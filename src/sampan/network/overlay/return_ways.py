@@ -1,4 +1,5 @@
-"""Ports that show their clients' addresses: answers of containers find the way back.
+"""Route containers' answers back through the right node, for ports that keep their clients'
+addresses.
 
 The mesh leaves the client's address as it is for such ports, so a container would answer by its own
 way out. Its sandbox learns through which node each connection came (return_rules.py). Nothing is
@@ -39,7 +40,9 @@ class ReturnWays:
         ports: Iterable[MeshPort],
         endpoints: Mapping[str, Endpoint],
     ) -> None:
-        """`endpoints`: those in ingress, by container."""
+        """Write the return routes into all containers of the ingress network; `endpoints` has them
+        by container.
+        """
         wanted = state is not None and any(port.keeps_source for port in ports)
         peers = state.peers if state is not None and wanted else ()
         self._network = state.id if state is not None and wanted else ""
@@ -52,7 +55,9 @@ class ReturnWays:
                 log.warning(fields("ways.not_written", container=container_id, reason=error))
 
     def enter(self, container_id: str, endpoint: Endpoint) -> None:
-        """Also for a sandbox that has just come; other networks than ingress are no matter."""
+        """Write the return routes and rules into one container's sandbox, if the endpoint is in the
+        ingress network.
+        """
         known = self._written.get(container_id) == self._nodes
         if endpoint.network_id != self._network or known or container_id == INGRESS_SANDBOX:
             return

@@ -41,7 +41,7 @@ flush chain ip {table} fit
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """Of the ingress sandbox: its own subnets, and the MTU of the ingress network."""
+    """The ingress sandbox's own subnets, and the MTU of the ingress network."""
 
     subnets: tuple[str, ...] = ()
     mtu: int = 1450
@@ -50,19 +50,21 @@ class Surroundings:
 def mesh_text(
     interface: str, ports: Sequence[MeshPort], start: int = 0, around: Surroundings | None = None
 ) -> str:
-    """Make the mesh's table say exactly this; `interface` leads into the ingress network."""
-    kept = _kept(interface, ports, around or Surroundings())
+    """Return the commands that write the mesh's whole table; `interface` leads into the ingress
+    network.
+    """
+    kept = _render_kept_sources(interface, ports, around or Surroundings())
     lines = [_MESH_FRAME.format(table=MESH_TABLE, interface=interface, kept=kept)]
     lines += (
         f"add rule ip {MESH_TABLE} ports {port.proto} dport {port.published}"
-        f" dnat to {_turn(port.backends, start)} : {port.target}\n"
+        f" dnat to {_render_round_robin(port.backends, start)} : {port.target}\n"
         for port in ports
         if port.backends
     )
     return "".join(lines)
 
 
-def _kept(interface: str, ports: Iterable[MeshPort], around: Surroundings) -> str:
+def _render_kept_sources(interface: str, ports: Iterable[MeshPort], around: Surroundings) -> str:
     kept = [port for port in ports if port.keeps_source]
     lines = [_FIT.format(table=MESH_TABLE)] if kept else []
     if any(port.proto == "tcp" for port in kept):
@@ -80,8 +82,8 @@ def _kept(interface: str, ports: Iterable[MeshPort], around: Surroundings) -> st
     return "".join(lines)
 
 
-def _turn(backends: Sequence[str], start: int) -> str:
-    """An expression that is one backend after the other."""
+def _render_round_robin(backends: Sequence[str], start: int) -> str:
+    """Return an expression that picks the backends in turn, beginning at `start`."""
     if len(backends) == 1:
         return backends[0]
     first = start % len(backends)

@@ -1,4 +1,4 @@
-"""Nodes that don't answer: who they are, and what is led elsewhere until they do. Pure.
+"""Track the nodes that don't answer probes, and take their tasks out of the topology. Pure.
 
 Managers say which nodes are down, as long as there is a quorum of them. Without one, and until they
 have noticed, nodes judge for themselves: each asks the others once a second (see probes), and takes
@@ -19,7 +19,7 @@ MORE = 15  # for a node that has never been heard
 
 
 class Silence:
-    """What became of the questions, by tunnel end."""
+    """The counts of unanswered probes, by tunnel end."""
 
     def __init__(self) -> None:
         self._missed: dict[str, int] = {}
@@ -33,20 +33,22 @@ class Silence:
             self._missed[each] = 0 if each in answered else self._missed.get(each, -MORE) + 1
 
     def keep(self, known: Collection[str]) -> None:
-        """The others have left the swarm."""
+        """Forget all nodes but the `known` ones."""
         for each in self._missed.keys() - set(known):
             del self._missed[each]
 
 
 def other_nodes(topology: Topology) -> Iterator[OverlayPeer]:
-    """Where they can be asked: each has an address in the ingress network."""
+    """Yield the other nodes' own peers in the ingress network, where they answer probes."""
     for state in topology.networks:
         if state.ingress:
             yield from (one for one in state.peers if one.node and one.vtep != topology.vtep)
 
 
 def without(topology: Topology, silent: Collection[str]) -> Topology:
-    """The same, but nothing leads to the nodes with these tunnel ends. They can still be asked."""
+    """Return the topology without the tasks behind these tunnel ends; the nodes stay peers, to be
+    probed.
+    """
     if not silent:
         return topology
     behind = {
@@ -61,14 +63,15 @@ def without(topology: Topology, silent: Collection[str]) -> Topology:
     ingress = next((behind[state.id] for state in topology.networks if state.ingress), set())
     return replace(
         topology,
-        networks=tuple(_spared(state, behind[state.id]) for state in topology.networks),
+        networks=tuple(_drop_tasks(state, behind[state.id]) for state in topology.networks),
         mesh=tuple(
-            replace(port, backends=_others(port.backends, ingress)) for port in topology.mesh
+            replace(port, backends=_drop_addresses(port.backends, ingress))
+            for port in topology.mesh
         ),
     )
 
 
-def _spared(state: OverlayState, lost: set[str]) -> OverlayState:
+def _drop_tasks(state: OverlayState, lost: set[str]) -> OverlayState:
     if not lost:
         return state
     return replace(
@@ -76,8 +79,8 @@ def _spared(state: OverlayState, lost: set[str]) -> OverlayState:
         services=tuple(
             replace(
                 service,
-                backends=_others(service.backends, lost),
-                backends6=_others(service.backends6, lost),
+                backends=_drop_addresses(service.backends, lost),
+                backends6=_drop_addresses(service.backends6, lost),
             )
             for service in state.services
         ),
@@ -85,5 +88,5 @@ def _spared(state: OverlayState, lost: set[str]) -> OverlayState:
     )
 
 
-def _others(addresses: Iterable[str], lost: set[str]) -> tuple[str, ...]:
+def _drop_addresses(addresses: Iterable[str], lost: set[str]) -> tuple[str, ...]:
     return tuple(each for each in addresses if each not in lost)

@@ -32,8 +32,9 @@ _RESET = nf.expression("reject", nf.be32(1, 1))
 
 @dataclass(frozen=True, slots=True)
 class _Family:
-    """`destination`: offset and length in the IP header; `unreachable`: ICMP's code for hosts;
-    `numbers`: where those of its sets begin in a transaction."""
+    """The constants of one IP version. `destination` is offset and length in the IP header,
+    `unreachable` ICMP's code for hosts, `numbers` the first id of its sets in a transaction.
+    """
 
     ip: str
     family: socket.AddressFamily
@@ -43,7 +44,7 @@ class _Family:
     numbers: int
 
     def services(self, services: Iterable[OverlayService]) -> dict[str, tuple[str, ...]]:
-        """Backends by virtual address."""
+        """Return the backends by virtual address of this IP version."""
         if self.family == socket.AF_INET:
             return {each.vip: each.backends for each in services if each.vip}
         return {each.vip6: each.backends6 for each in services if each.vip6}
@@ -63,15 +64,15 @@ _SIX = _Family("ip6", socket.AF_INET6, nfsets.IPV6, (24, 16), b"\x03", 1 << 20)
 def whole_table(
     vni: int, services: Sequence[OverlayService], start: int = 0, *, six: bool = False
 ) -> list[Message]:
-    """Make the tables of one network say exactly this, whatever there was. `six`: it has IPv6."""
+    """Return the messages that replace one network's tables. With `six`, the network has IPv6."""
     found = removal(vni, six=six)
-    for family in _families(six=six):
-        found += _frame(family, vni)
+    for family in _list_families(six=six):
+        found += _make_frame(family, vni)
     return found + changes(vni, (), services, start, six=six)
 
 
-def _frame(family: _Family, vni: int) -> list[Message]:
-    table, kind = _table(vni), family.kind
+def _make_frame(family: _Family, vni: int) -> list[Message]:
+    table, kind = _name_table(vni), family.kind
     services_chain, unserved, output, prerouting = (
         Chain(family.ip, table, name) for name in ("services", "unserved", "output", "prerouting")
     )
@@ -105,30 +106,30 @@ def changes(
     *,
     six: bool = False,
 ) -> list[Message]:
-    """From the tables that say `old` to some that say `new`; none if they say the same."""
+    """Return the messages that turn the tables for the services `old` into those for `new`."""
     found = []
-    for family in _families(six=six):
+    for family in _list_families(six=six):
         before, after = family.services(old), family.services(new)
         if before != after:
-            found += _changes(family, vni, before, after, start)
+            found += _list_family_changes(family, vni, before, after, start)
     return found
 
 
-def _changes(
+def _list_family_changes(
     family: _Family,
     vni: int,
     before: dict[str, tuple[str, ...]],
     after: dict[str, tuple[str, ...]],
     start: int,
 ) -> list[Message]:
-    table, kind, pack = _table(vni), family.kind, family.pack
+    table, kind, pack = _name_table(vni), family.kind, family.pack
     found = []
     for vip, backends in before.items():
         if backends and not after.get(vip):
             found.append(nfsets.delete_element(kind, table, _SERVED, pack(vip)))
             found += [
-                nfchains.flush_chain(_chain(family, vni, vip)),
-                nfchains.delete_chain(_chain(family, vni, vip)),
+                nfchains.flush_chain(_name_chain(family, vni, vip)),
+                nfchains.delete_chain(_name_chain(family, vni, vip)),
             ]
         elif not backends and after.get(vip) != ():
             found.append(nfsets.delete_element(kind, table, _REFUSED, pack(vip)))
@@ -139,39 +140,41 @@ def _changes(
         if not backends:
             found.append(nfsets.add_element(kind, table, _REFUSED, pack(vip)))
             continue
-        chain = _chain(family, vni, vip)
+        chain = _name_chain(family, vni, vip)
         found.append(nfchains.flush_chain(chain) if known else nfchains.add_chain(chain))
-        found += _lead(family, chain, backends, start, number)
+        found += _make_balancer(family, chain, backends, start, number)
         if not known:
             found.append(nfsets.add_element(kind, table, _SERVED, pack(vip), chain.name))
     return found
 
 
 def removal(vni: int, *, six: bool = False) -> list[Message]:
-    """Correct whether the tables are there or not."""
+    """Return the messages that delete one network's tables, whether they exist or not."""
     return [
-        change(family.ip, _table(vni))
-        for family in _families(six=six)
+        change(family.ip, _name_table(vni))
+        for family in _list_families(six=six)
         for change in (nfchains.add_table, nfchains.delete_table)
     ]
 
 
-def _families(*, six: bool) -> tuple[_Family, ...]:
+def _list_families(*, six: bool) -> tuple[_Family, ...]:
     return (_FOUR, _SIX) if six else (_FOUR,)
 
 
-def _table(vni: int) -> str:
+def _name_table(vni: int) -> str:
     return f"sampan_vip_{vni:x}"
 
 
-def _chain(family: _Family, vni: int, vip: str) -> Chain:
-    return Chain(family.ip, _table(vni), f"to_{vip.replace('.', '_').replace(':', '_')}")
+def _name_chain(family: _Family, vni: int, vip: str) -> Chain:
+    return Chain(family.ip, _name_table(vni), f"to_{vip.replace('.', '_').replace(':', '_')}")
 
 
-def _lead(
+def _make_balancer(
     family: _Family, chain: Chain, backends: Sequence[str], start: int, number: int
 ) -> list[Message]:
-    """The rule of a service; `number` is its own in the transaction."""
+    """Return the messages for a service's balancing rule; `number` identifies its map in the
+    transaction.
+    """
     first = start % len(backends)
     addresses = [family.pack(one) for one in (*backends[first:], *backends[:first])]
     if len(addresses) == 1:

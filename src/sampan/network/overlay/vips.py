@@ -55,7 +55,9 @@ class VirtualAddresses:
         self._rests_until = 0.0
 
     def set(self, network_id: str, served: Served, sandboxes: Mapping[str, Path]) -> None:
-        """What counts from now on, in `sandboxes` (by container) and in those to come."""
+        """Store a network's services and write their rules into `sandboxes` (by container);
+        additions to a large network may be postponed.
+        """
         old = self._networks.get(network_id)
         self._networks[network_id] = served
         self._late.discard(network_id)
@@ -63,7 +65,7 @@ class VirtualAddresses:
             self._written.get((container_id, network_id)) == served for container_id in sandboxes
         ):
             return
-        shrunk = _shrunk(old, served) if old else ()
+        shrunk = _find_shrunk(old, served) if old else ()
         begun = time.monotonic()
         if len(sandboxes) > FEW and not shrunk and begun < self._rests_until:
             self._late.add(network_id)
@@ -74,7 +76,7 @@ class VirtualAddresses:
                 del self._written[key]
 
         def write(container_id: str) -> None:
-            self._attempt(container_id, sandboxes[container_id], network_id, shrunk)
+            self._try_write(container_id, sandboxes[container_id], network_id, shrunk)
 
         list(self._writers.map(write, sandboxes))
         ended = time.monotonic()
@@ -82,7 +84,7 @@ class VirtualAddresses:
 
     @property
     def late_s(self) -> float | None:
-        """Until what is late may be written; None: nothing is."""
+        """The seconds until postponed rules may be written; None if there are none."""
         return max(0.0, self._rests_until - time.monotonic()) if self._late else None
 
     def late(self) -> list[str]:
@@ -101,15 +103,17 @@ class VirtualAddresses:
             del self._written[key]
 
     def enter(self, container_id: str, path: Path, network_id: str) -> None:
-        """All is written: nobody knows what is there."""
+        """Write all of the network's rules into a sandbox that joins it."""
         self._written.pop((container_id, network_id), None)
         if network_id in self._networks:
             self._write(container_id, path, network_id)
 
     def take_up(self, container_id: str, path: Path, network_id: str) -> None:
-        """As `enter`, for a sandbox that was there under an earlier daemon: it works as it is."""
+        """Write the network's rules into a sandbox of an earlier daemon; a failure is only
+        logged.
+        """
         if network_id in self._networks:
-            self._attempt(container_id, path, network_id)
+            self._try_write(container_id, path, network_id)
 
     def leave(self, container_id: str, path: Path, network_id: str) -> None:
         self._written.pop((container_id, network_id), None)
@@ -119,20 +123,20 @@ class VirtualAddresses:
                 self._channels.commit(container_id, path, removal(served.vni, six=served.six))
 
     def forget(self, container_id: str) -> None:
-        """Its sandbox is about to be dropped."""
+        """Close the container's socket and forget its rules, before its sandbox is removed."""
         self._channels.close(container_id)
         for key in [key for key in self._written if key[0] == container_id]:
             del self._written[key]
 
     def close(self) -> None:
-        """The rules stay."""
+        """End the threads and close the sockets; the rules stay."""
         self._writers.shutdown()
         self._channels.close_all()
 
-    def _attempt(
+    def _try_write(
         self, container_id: str, path: Path, network_id: str, shrunk: tuple[str, ...] = ()
     ) -> None:
-        """One sandbox must not stop the others; `set` tries again."""
+        """Write one sandbox's rules and log a failure; the next `set` tries again."""
         try:
             self._write(container_id, path, network_id, shrunk)
         except (OSError, SampanError) as error:
@@ -141,7 +145,9 @@ class VirtualAddresses:
     def _write(
         self, container_id: str, path: Path, network_id: str, shrunk: tuple[str, ...] = ()
     ) -> None:
-        """What the sandbox lacks. After a failure nobody knows what it has: the next time all."""
+        """Write the rules that the sandbox lacks, and forget UDP flows to the addresses
+        `shrunk`.
+        """
         served = self._networks[network_id]
         there = self._written.pop((container_id, network_id), None)
         start = first_turn(container_id, self._round)
@@ -158,18 +164,21 @@ class VirtualAddresses:
 
 
 def first_turn(container_id: str, number: int) -> int:
-    """Where a sandbox's turns begin after the change `number`: a service that changes is counted
-    from 0 again by the kernel, and the first backends must not have more than their share."""
+    """Return a sandbox's first backend after the change `number`. The kernel counts from 0 after
+    each change, which would favour the first backends.
+    """
     return int.from_bytes(hashlib.sha256(f"{container_id}{number}".encode()).digest()[:4], "big")
 
 
-def _shrunk(old: Served, new: Served) -> tuple[str, ...]:
-    """The virtual addresses that lost a backend."""
-    now = _backends(new)
-    return tuple(vip for vip, backends in _backends(old).items() if backends - now.get(vip, set()))
+def _find_shrunk(old: Served, new: Served) -> tuple[str, ...]:
+    """Return the virtual addresses that lost a backend."""
+    now = _list_backends(new)
+    return tuple(
+        vip for vip, backends in _list_backends(old).items() if backends - now.get(vip, set())
+    )
 
 
-def _backends(served: Served) -> dict[str, set[str]]:
+def _list_backends(served: Served) -> dict[str, set[str]]:
     found = {service.vip: set(service.backends) for service in served.services if service.vip}
     found |= {service.vip6: set(service.backends6) for service in served.services if service.vip6}
     return found

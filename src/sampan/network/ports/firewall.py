@@ -52,7 +52,7 @@ class Firewall:
         self._firewalld = Firewalld()
         self._links: set[LinkRule] = set()
         self._held = False
-        self._twin = False  # the IPv6 table is there
+        self._has_ipv6_table = False  # the IPv6 table is there
         self._failed = False  # the tables aren't what they should be
         self._legacy = LegacyChains(table)
         self._foreign = ForeignChains(table, iptables=not self._legacy.leads)
@@ -60,26 +60,28 @@ class Firewall:
     def start(self) -> None:
         """Write the table, or hold back if one is there."""
         present = {family for family, name in list_tables() if name == self._table}
-        self._twin = IPV6.ip in present
+        self._has_ipv6_table = IPV6.ip in present
         self._held = IPV4.ip in present
         if not self._held:
             self._write_all()
             return
-        for family in (IPV4, IPV6) if self._twin else (IPV4,):
+        for family in (IPV4, IPV6) if self._has_ipv6_table else (IPV4,):
             self._nft.translate(table_text(family, self._table))  # what is there is only added to
 
     def covers(self, host_ip: str) -> bool:
-        """Whether ports published on that address are led by rules."""
+        """Return whether rules translate the ports that are published on this host address."""
         return self._six or ":" not in host_ip
 
     def release(self) -> None:
-        """The state is complete: from now on the tables are what it says."""
+        """Replace an earlier daemon's tables by the present state, once all containers are
+        restored.
+        """
         if self._held:
             self._held = False
             self._write_all()
 
     def close_forwarding(self, version: int) -> None:
-        """From now on the host forwards only what a rule accepts, ours or others'."""
+        """Make the host forward only packets that a rule accepts, ours or somebody else's."""
         if version == IPV6.version and not self._six:
             return
         family = IPV6.ip if version == IPV6.version else IPV4.ip
@@ -92,71 +94,72 @@ class Firewall:
             return
         self._bridges[bridge.name] = bridge
         commands = bridge_elements(IPV4, self._table, "add", bridge)
-        if self._twin:
+        if self._has_ipv6_table:
             commands += bridge_elements(IPV6, self._table, "add", bridge)
         elif bridge.subnet6 and self._six:
-            self._twin = True
-            commands += self._whole(IPV6)
+            self._has_ipv6_table = True
+            commands += self._render_table(IPV6)
         self._commit("".join(commands))
         self._open_others()
 
     def add_bridges(self, bridges: Iterable[BridgeRules]) -> None:
-        """Many at a start, in one transaction; what `add_bridge` says of them then is known.
-
-        If they can't all be added, none is: one bad network doesn't take the others with it.
+        """Add the rules of many bridges in one transaction. If it fails, add none, and leave them
+        to `add_bridge`.
         """
         fresh = {one.name: one for one in bridges if self._bridges.get(one.name) != one}
         if not fresh:
             return
-        known, twin = self._bridges, self._twin
+        known, twin = self._bridges, self._has_ipv6_table
         self._bridges = {**known, **fresh}
-        commands = [part for one in fresh.values() for part in self._elements(IPV4, one)]
+        commands = [part for one in fresh.values() for part in self._render_additions(IPV4, one)]
         if twin:
-            commands += [part for one in fresh.values() for part in self._elements(IPV6, one)]
-        elif self._wants_twin():
-            self._twin = True
-            commands += self._whole(IPV6)
+            commands += [
+                part for one in fresh.values() for part in self._render_additions(IPV6, one)
+            ]
+        elif self._is_ipv6_needed():
+            self._has_ipv6_table = True
+            commands += self._render_table(IPV6)
         try:
             self._nft.run("".join(commands))
         except RulesetRefused as failure:
-            self._bridges, self._twin = known, twin
+            self._bridges, self._has_ipv6_table = known, twin
             log.info(fields("firewall.bridges_apart", table=self._table, reason=failure.message))
             return
         self._open_others()
 
-    def _elements(self, family: Family, bridge: BridgeRules) -> list[str]:
+    def _render_additions(self, family: Family, bridge: BridgeRules) -> list[str]:
         return bridge_elements(family, self._table, "add", bridge)
 
     def remove_bridge(self, name: str) -> None:
         self.remove_bridges([name])
 
     def remove_bridges(self, names: Iterable[str]) -> None:
-        """In one transaction."""
+        """Remove the bridges' rules in one transaction."""
         gone = [self._bridges.pop(name) for name in names if name in self._bridges]
         if not gone:
             return
-        commands = self._deletions(IPV4, gone)
-        twin_goes = self._twin and not self._wants_twin() and not self._held
+        commands = self._render_deletions(IPV4, gone)
+        twin_goes = self._has_ipv6_table and not self._is_ipv6_needed() and not self._held
         if twin_goes:
             commands.append(removal(IPV6, self._table))
-        elif self._twin:
-            commands += self._deletions(IPV6, gone)
+        elif self._has_ipv6_table:
+            commands += self._render_deletions(IPV6, gone)
         self._commit("".join(commands))
-        self._twin = self._twin and not twin_goes
+        self._has_ipv6_table = self._has_ipv6_table and not twin_goes
         self._open_others()
 
-    def _deletions(self, family: Family, bridges: Iterable[BridgeRules]) -> list[str]:
+    def _render_deletions(self, family: Family, bridges: Iterable[BridgeRules]) -> list[str]:
         return [
             part for one in bridges for part in bridge_elements(family, self._table, "delete", one)
         ]
 
-    def _wants_twin(self) -> bool:
+    def _is_ipv6_needed(self) -> bool:
         return self._six and any(bridge.subnet6 for bridge in self._bridges.values())
 
     def add_ports(self, rules: Iterable[PortRule]) -> None:
-        """Publish; a rule for the same host port replaces the one before."""
+        """Add rules for published ports; a rule for the same host port replaces the one before."""
         commands = []
-        direct = self._direct_targets()
+        direct = self._list_direct_targets()
         for rule in rules:
             if not self.covers(rule.host_ip):
                 continue
@@ -165,25 +168,29 @@ class Firewall:
                 commands.append(port_element(self._table, "delete", old))
             self._ports[rule.key] = rule
             commands.append(port_element(self._table, "add", rule))
-        self._commit("".join(commands + self._follow_targets(direct)))
+        self._commit("".join(commands + self._render_target_changes(direct)))
 
     def restore_ports(self, rules: Iterable[PortRule]) -> None:
-        """Those that an earlier daemon published: its table has them, and `release` writes all."""
+        """Record ports that an earlier daemon published; while its table is kept, nothing is
+        written.
+        """
         if self._held:
             self._ports.update((rule.key, rule) for rule in rules if self.covers(rule.host_ip))
         else:
             self.add_ports(rules)
 
     def remove_ports(self, rules: Iterable[PortRule]) -> None:
-        direct = self._direct_targets()
+        direct = self._list_direct_targets()
         gone = [rule for rule in rules if self._ports.get(rule.key) == rule]
         for rule in gone:
             del self._ports[rule.key]
         commands = [port_element(self._table, "delete", rule) for rule in gone]
-        self._commit("".join(commands + self._follow_targets(direct)))
+        self._commit("".join(commands + self._render_target_changes(direct)))
 
-    def _direct_targets(self) -> set[tuple[str, str, int]]:
-        """Published ports that trusted interfaces may address at their containers."""
+    def _list_direct_targets(self) -> set[tuple[str, str, int]]:
+        """Return the published ports that trusted interfaces may reach at the container's own
+        address.
+        """
         trusting = [
             ip_network(subnet)
             for bridge in self._bridges.values()
@@ -196,8 +203,8 @@ class Firewall:
             if any(ip_address(rule.target_ip) in subnet for subnet in trusting)
         }
 
-    def _follow_targets(self, before: set[tuple[str, str, int]]) -> list[str]:
-        now = self._direct_targets()
+    def _render_target_changes(self, before: set[tuple[str, str, int]]) -> list[str]:
+        now = self._list_direct_targets()
         gone = [direct_element(self._table, "delete", target) for target in before - now]
         return gone + [direct_element(self._table, "add", target) for target in now - before]
 
@@ -213,7 +220,7 @@ class Firewall:
         self._commit("".join(link_element(self._table, "delete", link) for link in gone))
 
     def repair(self, *, own: bool) -> None:
-        """Others changed the ruleset; `own`: a table of ours was touched, whatever is left."""
+        """Repair our rules after others changed the ruleset. With `own`, write our tables anew."""
         if own and not self._held:
             log.warning(fields("firewall.restored", table=self._table))
             self._write_all()
@@ -221,14 +228,12 @@ class Firewall:
             self._open_others()
 
     def check_silent(self) -> None:
-        """Who gives no notice of changes has to be looked at now and then.
-
-        That is the kernel's older filter, and firewalld when it couldn't answer. Our own tables are
-        written here if they couldn't be before.
+        """Repair the rules whose changes send no notice: iptables-legacy's, firewalld's, and our
+        tables after a failure.
         """
         if self._failed and not self._held:
             self._write_all()
-        self._legacy.open_for(self._bridges, six=self._twin, keep=self._held)
+        self._legacy.open_for(self._bridges, six=self._has_ipv6_table, keep=self._held)
         if self._foreign.has_firewalld and self._firewalld.failed:
             self._firewalld.trust(self._bridges, keep=self._held)
 
@@ -237,16 +242,16 @@ class Firewall:
         self._bridges.clear()
         self._ports.clear()
         self._links.clear()
-        twin = removal(IPV6, self._table) if self._twin else ""
+        twin = removal(IPV6, self._table) if self._has_ipv6_table else ""
         self._nft.run(removal(IPV4, self._table) + twin)
         self._open_others()
-        self._twin = False
+        self._has_ipv6_table = False
 
     # --- writing ------------------------------------------------------------------------
 
     def _open_others(self) -> None:
         for chains in (self._foreign, self._legacy):
-            chains.open_for(self._bridges, six=self._twin, keep=self._held)
+            chains.open_for(self._bridges, six=self._has_ipv6_table, keep=self._held)
         if self._foreign.has_firewalld:
             self._firewalld.trust(self._bridges, keep=self._held)
 
@@ -266,26 +271,26 @@ class Firewall:
             self._write_all()
 
     def _write_all(self) -> None:
-        parts = self._whole(IPV4)
-        wanted = self._wants_twin()
+        parts = self._render_table(IPV4)
+        wanted = self._is_ipv6_needed()
         if wanted:
-            parts += self._whole(IPV6)
-        elif self._twin:
+            parts += self._render_table(IPV6)
+        elif self._has_ipv6_table:
             parts.append(removal(IPV6, self._table))
         self._failed = True
         self._nft.run("".join(parts))
         self._failed = False
-        self._twin = wanted
+        self._has_ipv6_table = wanted
         self._open_others()
 
-    def _whole(self, family: Family) -> list[str]:
+    def _render_table(self, family: Family) -> list[str]:
         parts = [table_text(family, self._table)]
         for bridge in self._bridges.values():
             parts += bridge_elements(family, self._table, "add", bridge)
         six = family is IPV6
         rules = [rule for rule in self._ports.values() if (":" in rule.host_ip) == six]
         parts += [port_element(self._table, "add", rule) for rule in rules]
-        direct = [target for target in self._direct_targets() if (":" in target[0]) == six]
+        direct = [target for target in self._list_direct_targets() if (":" in target[0]) == six]
         parts += [direct_element(self._table, "add", target) for target in direct]
         links = [link for link in self._links if (":" in link.source_ip) == six]
         return parts + [link_element(self._table, "add", link) for link in links]

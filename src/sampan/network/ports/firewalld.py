@@ -20,7 +20,9 @@ _ANSWER_S, _LIMIT_S = 5, 10.0
 
 
 def call_zones(method: str, *arguments: str) -> str:
-    """A method of firewalld's interface for zones; all arguments are strings."""
+    """Call a method of firewalld's zone interface over D-Bus, with string arguments, and return
+    busctl's output.
+    """
     busctl = shutil.which("busctl")
     if busctl is None:
         raise FileNotFoundError("busctl (of systemd) is missing")
@@ -38,7 +40,7 @@ def call_zones(method: str, *arguments: str) -> str:
 
 
 class Firewalld:
-    """Owned by the networking thread. To be asked only where firewalld has rules."""
+    """A client of firewalld, for hosts where it runs. Owned by the networking thread."""
 
     def __init__(self, call: Callable[..., str] = call_zones) -> None:
         self._call = call
@@ -46,7 +48,9 @@ class Firewalld:
         self.failed = False  # the last time; it may just be starting
 
     def trust(self, bridges: Iterable[str], *, keep: bool = False) -> None:
-        """These bridges have a zone. Idempotent; `keep`: more are to come, none goes yet."""
+        """Put bridges without a zone into `trusted`, and take our former bridges out unless `keep`
+        is set.
+        """
         wanted = set(bridges)
         try:
             zones = self._call("getActiveZones")

@@ -43,7 +43,7 @@ Chains = Mapping[Chain, Hook | None]
 
 
 class ForeignChains:
-    """Owned by the networking thread.
+    """Our rules in other programs' forward chains. Owned by the networking thread.
 
     `iptables`: its tables here are the ones that the machine's `iptables` command works on.
     """
@@ -56,7 +56,7 @@ class ForeignChains:
         self._cleaned = False  # of what an earlier version had put elsewhere
 
     def close(self, family: str) -> None:
-        """Forward nothing that no rule accepts. Raises OSError."""
+        """Set the policy of iptables' FORWARD chain to drop. Raises OSError."""
         commit(_close(family))
         self._closed.add(family)
 
@@ -79,7 +79,7 @@ class ForeignChains:
             if chain.table.startswith(_LEFT_ALONE):
                 continue
             rules = nfchains.list_rules(chain)
-            closing = is_closing([_row(rule) for rule in rules], "drop" if hook.drops else "")
+            closing = is_closing([_classify(rule) for rule in rules], "drop" if hook.drops else "")
             own = chain.beside(self._table)
             present = nfchains.list_rules(own) if own in chains else None
             changes: list[Message] = []
@@ -114,7 +114,7 @@ class ForeignChains:
                 for match, rule in there.items()
                 if match not in wanted
             ]
-        rows = [_row(rule) for rule in rules]
+        rows = [_classify(rule) for rule in rules]
         place = place_in_iptables if _is_iptables(chain) else place_in_other
         index = place(rows, self._table)
         if index is None:
@@ -124,12 +124,14 @@ class ForeignChains:
         return changes + self._find_own_jumps(chain, rules)
 
     def _find_own_jumps(self, chain: Chain, rules: Sequence[Rule]) -> list[Message]:
-        """What takes them away."""
-        ours = [rule for rule in rules if _row(rule).jumps == self._table]
+        """Return the messages that delete the chain's jumps to our own chain."""
+        ours = [rule for rule in rules if _classify(rule).jumps == self._table]
         return [nfchains.delete_rule(chain, rule.handle) for rule in ours]
 
     def _plan_user_chains(self, chains: Chains) -> list[Message]:
-        """DOCKER-USER, jumped to; and FORWARD as it was, if somebody flushed the ruleset."""
+        """Return the messages that restore FORWARD, DOCKER-USER and the jump between them where
+        missing.
+        """
         changes = []
         for family in ("ip", "ip6") if _HOST_IPV6.exists() else ("ip",):
             forward = Chain(family, _TABLE, _FORWARD)
@@ -143,13 +145,15 @@ class ForeignChains:
                 (self._closed.add if ours else self._closed.discard)(family)
             if forward.beside(USER_CHAIN) not in chains:
                 changes.append(nfchains.add_chain(forward.beside(USER_CHAIN)))
-            if find_user_jump([_row(rule) for rule in rules]) is None:
+            if find_user_jump([_classify(rule) for rule in rules]) is None:
                 first = rules[0].handle if rules else 0
                 changes.append(nfchains.jump(forward, USER_CHAIN, before=first))
         return changes
 
     def _clean_former(self, chains: Chains) -> list[Message]:
-        """Earlier versions put accepting rules with a comment into the chains themselves."""
+        """Return, the first time only, the messages that delete the commented rules of earlier
+        versions.
+        """
         if self._cleaned:
             return []
         self._cleaned = True
@@ -171,7 +175,7 @@ def _run(changes: Sequence[Message]) -> None:
 
 
 def _open(family: str) -> list[Message]:
-    """iptables' chain, as iptables would make it; a policy that is there stays."""
+    """Return the messages that add iptables' FORWARD chain; an existing policy stays."""
     forward = Chain(family, _TABLE, _FORWARD)
     return [
         nfchains.add_table(family, _TABLE),
@@ -192,7 +196,7 @@ def _is_iptables(chain: Chain) -> bool:
     return (chain.table, chain.name) == (_TABLE, _FORWARD)
 
 
-def _row(rule: Rule) -> Row:
+def _classify(rule: Rule) -> Row:
     deciding = [part for part in rule.parts if part[0] not in {"counter", "log"}]
     if len(deciding) != 1:
         return Row(idle=not deciding)

@@ -1,4 +1,4 @@
-"""Where our rules stand in other people's forward chains. Pure.
+"""Choose the place of our rules in other programs' forward chains. Pure.
 
 An accept in our own table doesn't overrule another chain's drop, so a chain that drops what it
 doesn't know jumps to a chain of ours, which accepts what comes from and goes to our bridges:
@@ -26,7 +26,7 @@ class Row(NamedTuple):
 
 
 def is_closing(rows: Sequence[Row], policy: str) -> bool:
-    """Whether the chain drops what none of its rules accepts."""
+    """Return whether the chain drops the packets that none of its rules accepts."""
     return policy.lower() == "drop" or any(row.ends for row in rows)
 
 
@@ -35,7 +35,8 @@ def find_user_jump(rows: Sequence[Row]) -> int | None:
 
 
 def place_in_iptables(rows: Sequence[Row], own: str) -> int | None:
-    """The index in `rows` at which the jump to `own` belongs; None: it stands right.
+    """Return the index at which the jump to `own` belongs in iptables' FORWARD; None if it stands
+    right.
 
     If nothing jumps to DOCKER-USER yet, that jump is to be put above all.
     """
@@ -46,7 +47,9 @@ def place_in_iptables(rows: Sequence[Row], own: str) -> int | None:
 
 
 def place_in_other(rows: Sequence[Row], own: str) -> int | None:
-    """As `place_in_iptables`, for chains that only nftables knows."""
+    """Return the index at which the jump to `own` belongs in a native nftables chain; None if it
+    stands right.
+    """
     end = next((index for index, row in enumerate(rows) if row.ends), len(rows))
     while end and rows[end - 1].idle:
         end -= 1

@@ -16,14 +16,15 @@ _FORWARD6 = "net/ipv6/conf/all/forwarding"
 
 
 def ensure_ipv4_forwarding(close: Callable[[int], None]) -> None:
-    """`close` is called with the IP version before forwarding begins."""
+    """Switch IPv4 forwarding on if it is off, calling `close(4)` first."""
     if read_sysctl(_FORWARD) != "1":
         close(4)
         write_sysctl(_FORWARD, "1")
 
 
 def ensure_ipv6_forwarding(close: Callable[[int], None], uplinks: Iterable[str]) -> None:
-    """As for IPv4; and go on taking routes on `uplinks` from routers that announce them.
+    """Switch IPv6 forwarding on if it is off, calling `close(6)` first; `uplinks` keep accepting
+    router advertisements.
 
     A kernel that forwards believes announcements only where accept_ra is 2; without that a host
     would lose its default route some minutes later.

@@ -36,7 +36,7 @@ _IDLE_TARGETS = frozenset({"LOG", "NFLOG"})
 
 
 class LegacyChains:
-    """Owned by the networking thread."""
+    """Our rules in iptables-legacy's FORWARD chain. Owned by the networking thread."""
 
     def __init__(self, table: str, *, leads: bool | None = None) -> None:
         self._own = table
@@ -48,7 +48,9 @@ class LegacyChains:
         self.leads = self._is_default() if leads is None else leads
 
     def _is_default(self) -> bool:
-        """Whether `iptables` means the older filter, and the kernel has it."""
+        """Return whether the command `iptables` means iptables-legacy, and the kernel supports
+        it.
+        """
         if "ip" not in self._tools or not (default := shutil.which("iptables")):
             return False
         try:
@@ -60,7 +62,7 @@ class LegacyChains:
         return True
 
     def close(self, family: str) -> None:
-        """Forward nothing that no rule accepts."""
+        """Set the policy of the FORWARD chain to drop."""
         if family in self._tools:
             _run(self._tools[family][0], "-P", _CHAIN, "DROP")
 
@@ -87,15 +89,15 @@ class LegacyChains:
         if self.leads:
             if USER_CHAIN not in chains:
                 _run(tool, "-N", USER_CHAIN)
-            if find_user_jump([_row(rule) for rule in rules]) is None:
+            if find_user_jump([_classify(rule) for rule in rules]) is None:
                 _run(tool, "-I", _CHAIN, "-j", USER_CHAIN)
                 rules.insert(0, ["-j", USER_CHAIN])
         present = [row[2:] for row in listed if row[:2] == ["-A", self._own]]
-        if bridges and is_closing([_row(rule) for rule in rules], policy):
+        if bridges and is_closing([_classify(rule) for rule in rules], policy):
             if self._own not in chains:
                 _run(tool, "-N", self._own)
             self._fill(tool, bridges, present, keep=keep)
-            self._place(tool, [_row(rule) for rule in rules])
+            self._place(tool, [_classify(rule) for rule in rules])
         elif self._own in chains and not keep:
             for _ in range(rules.count(["-j", self._own])):
                 _run(tool, "-D", _CHAIN, "-j", self._own)
@@ -126,14 +128,16 @@ class LegacyChains:
         log.info(fields("firewall.legacy_opened", tool=Path(tool).name))
 
     def _clean_former(self, tool: str, listed: Iterable[list[str]]) -> None:
-        """Earlier versions put accepting rules with a comment into the chains themselves."""
+        """Delete the commented accept rules that earlier versions put into other programs'
+        chains.
+        """
         for row in listed:
             if row[0] == "-A" and f"sampan:{self._own}" in row:
                 _run(tool, "-D", *row[1:])
 
 
-def _row(rule: Sequence[str]) -> Row:
-    """`rule` as `-S` shows it, without command and chain."""
+def _classify(rule: Sequence[str]) -> Row:
+    """Classify a rule as `iptables -S` shows it, without command and chain."""
     if not rule or rule[0] != "-j":
         return Row(idle=not rule)
     target = rule[1]

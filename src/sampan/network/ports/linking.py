@@ -1,4 +1,4 @@
-"""Which linked containers may talk although their bridge is closed within (`icc` is off).
+"""Open ports between linked containers on a bridge with `icc` off.
 
 Owned by the networking thread. A rule is there while both containers run: an address that is given
 back must not take a stranger's permission along.
@@ -16,13 +16,13 @@ class Linking:
         self._rules: dict[tuple[str, str], frozenset[LinkRule]] = {}  # by both containers' ids
 
     def allow(self, source: str, target: str, rules: Iterable[LinkRule]) -> None:
-        """In place of what was allowed between the two before."""
+        """Replace the rules that let the container `source` reach `target`."""
         self._forget([(source, target)])
         self._rules[source, target] = frozenset(rules)
         self._firewall.allow_links(self._rules[source, target])
 
     def forget(self, container_id: str) -> None:
-        """The container leaves the bridge; nothing known of it is fine."""
+        """Remove all rules from and to the container."""
         self._forget([pair for pair in self._rules if container_id in pair])
 
     def _forget(self, pairs: Iterable[tuple[str, str]]) -> None:

@@ -1,4 +1,4 @@
-"""Which program holds a port: for the hint of an error message, read from /proc."""
+"""Find the program that holds a port, in /proc, for the hint of an error message."""
 
 import os
 from contextlib import suppress
@@ -8,19 +8,19 @@ _LISTEN, _BOUND = "0A", "07"  # TCP_LISTEN; an unconnected UDP socket shows TCP_
 
 
 def find_listener(proto: str, port: int) -> str:
-    """ "name (pid 123)", or "" if it can't be told."""
-    inodes = _socket_inodes(proto, port)
+    """Return the program that holds a port as "name (pid 123)", or "" if it isn't found."""
+    inodes = _find_inodes(proto, port)
     if not inodes:
         return ""
     for entry in Path("/proc").iterdir():
-        if entry.name.isdecimal() and _holds(entry, inodes):
+        if entry.name.isdecimal() and _has_socket(entry, inodes):
             with suppress(OSError):
                 return f"{(entry / 'comm').read_text().strip()} (pid {entry.name})"
     return ""
 
 
-def _socket_inodes(proto: str, port: int) -> set[str]:
-    """The sockets that listen on (or are bound to) the port, by inode."""
+def _find_inodes(proto: str, port: int) -> set[str]:
+    """Return the inodes of the sockets that listen on the port, or are bound to it."""
     state = _LISTEN if proto == "tcp" else _BOUND
     found = set()
     for table in (f"/proc/net/{proto}", f"/proc/net/{proto}6"):
@@ -32,7 +32,7 @@ def _socket_inodes(proto: str, port: int) -> set[str]:
     return found
 
 
-def _holds(process: Path, inodes: set[str]) -> bool:
+def _has_socket(process: Path, inodes: set[str]) -> bool:
     try:
         descriptors = os.listdir(process / "fd")  # noqa: PTH208 - names are enough
     except OSError:

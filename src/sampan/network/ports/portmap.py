@@ -29,12 +29,12 @@ _TAKEN = frozenset({errno.EADDRINUSE})
 
 
 def spell(host_ip: str) -> str:
-    """An address as it stands before a port."""
+    """Format an address to stand before a port: IPv6 in brackets."""
     return f"[{host_ip}]" if ":" in host_ip else host_ip
 
 
 class PortAllocated(Internal):
-    """Another container has it (500, as dockerd answers)."""
+    """Another container has the port (status 500, as with dockerd)."""
 
     def __init__(self, host_ip: str, port: int) -> None:
         super().__init__(f"Bind for {spell(host_ip)}:{port} failed: port is already allocated")
@@ -86,12 +86,12 @@ class PortReservations:
         """
         if request.host_port and not request.host_port_end:
             return self._hold_named(request.proto, host_ips, request.host_port)
-        for port in self._candidates(request):
+        for port in self._list_candidates(request):
             with suppress(PortAllocated, PortTaken):
                 return self._hold(request.proto, host_ips, port)
         raise PortsExhausted
 
-    def _candidates(self, request: PortRequest) -> Iterator[int]:
+    def _list_candidates(self, request: PortRequest) -> Iterator[int]:
         if request.host_port:
             yield from range(request.host_port, request.host_port_end + 1)
             return

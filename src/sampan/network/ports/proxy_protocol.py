@@ -1,4 +1,4 @@
-"""What a relay says first on a connection, so that a program behind it knows its client (pure).
+"""Render the header by which a relay names its client to the program behind it. Pure.
 
 The PROXY protocol of haproxy.org (proxy-protocol.txt): version 1 is a line of text, version 2 a
 binary header. Both are sent once, before anything of the client's.
@@ -14,7 +14,7 @@ _STREAM = {4: 0x11, 6: 0x21}  # TCP over IPv4, IPv6
 
 
 def render_header(version: int, client: socket.socket) -> bytes:
-    """`client`: the accepted connection."""
+    """Return the PROXY protocol's header, of version 1 or 2, for an accepted connection."""
     (source, source_port), (target, target_port) = (
         client.getpeername()[:2],
         client.getsockname()[:2],

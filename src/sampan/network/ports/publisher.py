@@ -47,7 +47,9 @@ class Target(NamedTuple):
     ipv6: str = ""
 
     def reached_from(self, host_ip: str) -> str:
-        """Where rules lead what came to `host_ip`; "": they can't."""
+        """Return the container's address for packets to `host_ip`; "" if no rule can translate
+        them.
+        """
         if ":" not in host_ip:
             return self.ipv4
         return "" if host_ip == IPV6.loopback else self.ipv6
@@ -70,7 +72,9 @@ class Publication:
 
 
 class Publisher:
-    """`relay`: sockets carry what no rules lead, where the administrator wants none of them."""
+    """The published ports of all containers. With `relay`, relays carry them when the firewall is
+    off.
+    """
 
     def __init__(self, firewall: Firewall, *, relay: bool = True) -> None:
         self._firewall = firewall
@@ -79,7 +83,9 @@ class Publisher:
         self._publications: dict[str, Publication] = {}
 
     def target(self, container_id: str) -> Target:
-        """May be called from any thread."""
+        """Return the addresses that the container's ports lead to. May be called from any
+        thread.
+        """
         found = self._publications.get(container_id)
         return found.target if found else Target()
 
@@ -101,13 +107,17 @@ class Publisher:
         requests: Sequence[PortRequest],
         default_host_ip: str,
     ) -> tuple[PublishedPort, ...]:
-        """All of `requests` or none. Raises PortAllocated, PortTaken, PortsExhausted."""
+        """Reserve host ports and write rules for all `requests`, or for none. Raises PortAllocated,
+        PortTaken, PortsExhausted.
+        """
         six = speaks_ipv6()
         taken: dict[int, list[Reservation]] = {}  # by the request's place
         with ExitStack() as undo:
-            for index in sorted(range(len(requests)), key=lambda index: _choice(requests[index])):
+            for index in sorted(
+                range(len(requests)), key=lambda index: _count_choices(requests[index])
+            ):
                 addresses = host_addresses(requests[index], target, default_host_ip, six=six)
-                addresses = self._reachable(requests[index].proto, addresses)
+                addresses = self._select_reachable(requests[index].proto, addresses)
                 taken[index] = self._reservations.reserve(requests[index], addresses)
                 if requests[index].relayed:
                     taken[index] = [replace(entry, relayed=True) for entry in taken[index]]
@@ -124,8 +134,10 @@ class Publisher:
             PublishedPort(entry.proto, port, entry.host_ip, entry.port) for entry, port in held
         )
 
-    def _reachable(self, proto: str, addresses: list[str]) -> list[str]:
-        """Those that the port can be carried from. Raises Unsupported if there are none."""
+    def _select_reachable(self, proto: str, addresses: list[str]) -> list[str]:
+        """Return the host addresses from which a rule or a relay can carry the protocol. Raises
+        Unsupported for none.
+        """
         found = [
             address for address in addresses if proto in _RELAYED or self._firewall.covers(address)
         ]
@@ -185,7 +197,7 @@ class Publisher:
         self._forget_flows(publication)
 
     def withdraw_ports(self, container_id: str, ports: Collection[tuple[str, int]]) -> None:
-        """Only these (protocol, host port); the others go on."""
+        """Withdraw only these (protocol, host port) pairs of the container."""
         publication = self._publications.get(container_id)
         if publication is None:
             return
@@ -216,11 +228,13 @@ class Publisher:
         forget_udp_ports({port for port, six in ports if six}, socket.AF_INET6)
 
     def doors(self, container_id: str) -> list[tuple[socket.socket, int]]:
-        """Listening sockets for what rules don't catch, with container ports; the caller's own."""
+        """Return the listening sockets that need a relay, each with its container port; the caller
+        closes them.
+        """
         publication = self._publications.get(container_id)
         opened: list[tuple[socket.socket, int]] = []
         for held, container_port in publication.ports if publication else ():
-            has_door = held.relayed or self._has_door(held.host_ip)
+            has_door = held.relayed or self._is_relayed(held.host_ip)
             if held.proto in _RELAYED and held.holder and has_door:
                 if not held.is_udp:
                     # connections that linger must not keep the next daemon from the port
@@ -231,7 +245,7 @@ class Publisher:
                 opened.append((door, container_port))
         return opened
 
-    def _has_door(self, host_ip: str) -> bool:
+    def _is_relayed(self, host_ip: str) -> bool:
         return ":" in host_ip if self._firewall.covers(IPV4.any) else self._relay
 
     def close(self) -> None:
@@ -242,15 +256,17 @@ class Publisher:
         self._publications.clear()
 
 
-def _choice(request: PortRequest) -> int:
-    """How many ports would do: who has the least choice chooses first."""
+def _count_choices(request: PortRequest) -> int:
+    """Return how many ports would satisfy the request; requests with the least choice are served
+    first.
+    """
     if not request.host_port:
         return _ANY_PORT
     return max(request.host_port_end - request.host_port, 0)
 
 
 def speaks_ipv6() -> bool:
-    """Whether the host has IPv6 addresses, at least its own loopback's."""
+    """Return whether the host has IPv6 addresses, at least its own loopback's."""
     try:
         return _LOOPBACK6 in _HOST_IPV6.read_text()
     except OSError:
@@ -260,7 +276,9 @@ def speaks_ipv6() -> bool:
 def host_addresses(
     request: PortRequest, target: Target, default: str, *, six: bool = True
 ) -> list[str]:
-    """The addresses of the host that a port is published on; `six`: the host speaks IPv6."""
+    """Return the host's addresses on which to publish a port; `six` means that the host has
+    IPv6.
+    """
     address = ip_address(request.host_ip or default)
     chosen = str((address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address)
     relayed = request.proto in _RELAYED

@@ -26,8 +26,9 @@ REFUSED_S = 5.0  # a container that has just started may not listen yet: clients
 
 
 class Relay:
-    """Takes over the listening socket `door`; `target` says where to, "" for nowhere; `tells`: the
-    version of the PROXY protocol, 0 for none."""
+    """A TCP proxy that owns the listening socket `door`. `target` gives the container's address, ""
+    for none; `tells` is the version of the PROXY protocol, 0 for none.
+    """
 
     def __init__(
         self,
@@ -137,7 +138,7 @@ class End(asyncio.Protocol):
             self.other.transport.write(data)
 
     def eof_received(self) -> bool:
-        """The other side hears the end, and may still answer."""
+        """Pass the end of input on, and stay open while the other side may still answer."""
         self.finished = True
         if self.other.transport:
             self.other.transport.write_eof()

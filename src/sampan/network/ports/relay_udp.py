@@ -31,7 +31,9 @@ class Flow:
 
 
 class UdpRelay:
-    """Takes over the bound socket `door`; `target` says where to, "" for nowhere."""
+    """A UDP proxy that owns the bound socket `door`. `target` gives the container's address, "" for
+    none.
+    """
 
     def __init__(
         self, door: socket.socket, port: int, target: Callable[[], str], slots: SocketSlots

@@ -15,8 +15,9 @@ Doors = tuple[Iterable[tuple[socket.socket, int]], Callable[[socket.AddressFamil
 
 
 class Relays:
-    """Belongs to the event loop. `doors` gives those of a container; `everywhere`: there are no
-    rules for IPv4 either."""
+    """The relays of all containers, on the event loop. `doors` gives a container's listening
+    sockets; with `everywhere`, IPv4 needs relays too.
+    """
 
     def __init__(self, doors: Callable[[str], Awaitable[Doors]], *, everywhere: bool) -> None:
         self._doors = doors
@@ -26,7 +27,7 @@ class Relays:
         self._followed: dict[str, dict[Door, Relay | UdpRelay]] = {}
 
     async def ensure(self, container_id: str, ports: Sequence[PublishedPort]) -> None:
-        """Where there are rules they suffice for ports on IPv4 addresses."""
+        """Start the container's relays anew, unless rules carry all its ports."""
         if not any(self._everywhere or ":" in port.host_ip for port in ports):
             return
         await self.stop(container_id)
@@ -38,8 +39,9 @@ class Relays:
             relays[-1].start()
 
     async def follow(self, container_id: str, told: Mapping[int, int]) -> None:
-        """As `ensure`, where ports come and go: relays of those that stay go on. `told`: versions
-        of the PROXY protocol by port."""
+        """Start and stop relays to match the container's present ports, keeping the others. `told`
+        has versions of the PROXY protocol by port.
+        """
         doors, target = await self._doors(container_id)
         known, found = self._followed.get(container_id, {}), dict[Door, Relay | UdpRelay]()
         for door, port in doors:

@@ -40,7 +40,7 @@ class RuleRepairs:
         self._silent = loop.create_task(self._check_silent())
 
     async def aclose(self) -> None:
-        """Repairs that have begun are finished."""
+        """Stop watching, and wait for a repair that has begun."""
         asyncio.get_running_loop().remove_reader(self._watch.fileno())
         if self._silent:
             self._silent.cancel()

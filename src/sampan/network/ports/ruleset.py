@@ -141,7 +141,7 @@ class LinkRule:
 
 
 def table_text(family: Family, table: str) -> str:
-    """The table, empty, in place of what has its name."""
+    """Return the commands that replace the table by one with all chains and empty sets."""
     return _TABLE.format(
         table=table,
         ip=family.ip,
@@ -152,7 +152,7 @@ def table_text(family: Family, table: str) -> str:
 
 
 def removal(family: Family, table: str) -> str:
-    """Correct whether the table is there or not."""
+    """Return the commands that delete the table, whether it exists or not."""
     return f"add table {family.ip} {table}\ndelete table {family.ip} {table}\n"
 
 
@@ -172,17 +172,19 @@ def bridge_elements(family: Family, table: str, verb: str, bridge: BridgeRules) 
             found.append(("sources", f"{subnet} : {source}" if verb == "add" else subnet))
     if not bridge.internal:
         found += [("trusted", f'"{interface}" . {name}') for interface in bridge.trusted]
-    return [_element(family, table, verb, where, what) for where, what in found]
+    return [_render_element(family, table, verb, where, what) for where, what in found]
 
 
 def link_element(table: str, verb: str, link: LinkRule) -> str:
     element = f"{link.source_ip} . {link.target_ip} . {link.proto} . {link.target_port}"
-    return _element(family_of(link.source_ip), table, verb, "links", element)
+    return _render_element(family_of(link.source_ip), table, verb, "links", element)
 
 
 def direct_element(table: str, verb: str, target: tuple[str, str, int]) -> str:
     address, proto, port = target
-    return _element(family_of(address), table, verb, "direct", f"{address} . {proto} . {port}")
+    return _render_element(
+        family_of(address), table, verb, "direct", f"{address} . {proto} . {port}"
+    )
 
 
 def port_element(table: str, verb: str, rule: PortRule) -> str:
@@ -192,8 +194,8 @@ def port_element(table: str, verb: str, rule: PortRule) -> str:
     if rule.host_ip != family.any:
         name, key = "addrports", f"{rule.host_ip} . {key}"
     value = f" : {rule.target_ip} . {rule.target_port}" if verb == "add" else ""
-    return _element(family, table, verb, name, key + value)
+    return _render_element(family, table, verb, name, key + value)
 
 
-def _element(family: Family, table: str, verb: str, name: str, element: str) -> str:
+def _render_element(family: Family, table: str, verb: str, name: str, element: str) -> str:
     return f"{verb} element {family.ip} {table} {name} {{ {element} }}\n"

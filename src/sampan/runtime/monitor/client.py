@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 
 
 class Zygote:
-    """Owns the zygote process. `spawn` may be called at any time between start and close.
+    """The daemon's handle of the process that forks monitors; a dead or stuck zygote is replaced.
 
     `groups` are the `cgroup.procs` of the control groups that it and the monitors join.
     """
@@ -121,7 +121,7 @@ class Zygote:
 
 
 async def connect(state_dir: Path) -> socket.socket:
-    """A new connection to the monitor of `state_dir`. Raises MonitorGone when there is none."""
+    """Open a connection to the monitor of `state_dir`. Raises MonitorGone when there is none."""
     sock = socket.socket(socket.AF_UNIX)
     sock.setblocking(False)
     try:
@@ -158,7 +158,7 @@ async def request_line(sock: socket.socket, request: dict[str, Any]) -> dict[str
 
 
 async def _exchange_lines(sock: socket.socket, request: bytes) -> bytes:
-    """Reads no more than the line: raw output may follow it directly."""
+    """Send a request and read exactly one line, since raw output may follow it directly."""
     loop = asyncio.get_running_loop()
     await loop.sock_sendall(sock, request)
     line = b""
@@ -176,12 +176,12 @@ async def _recv_line_part(loop: asyncio.AbstractEventLoop, sock: socket.socket) 
         try:
             seen = sock.recv(4096, socket.MSG_PEEK)
         except BlockingIOError:
-            await _readable(loop, sock)
+            await _await_readable(loop, sock)
             continue
         return sock.recv(seen.find(b"\n") + 1 or len(seen)) if seen else b""
 
 
-async def _readable(loop: asyncio.AbstractEventLoop, sock: socket.socket) -> None:
+async def _await_readable(loop: asyncio.AbstractEventLoop, sock: socket.socket) -> None:
     ready = loop.create_future()
 
     def wake() -> None:

@@ -30,7 +30,9 @@ CHUNK_BYTES = 1 << 16
 
 
 def send_line(sock: _socket.socket, message: Request) -> None:
-    """The answer before a raw stream: small, and the first thing sent, so it fits."""
+    """Send the answer that precedes a raw stream, without waiting: it fits into the empty
+    buffer.
+    """
     try:
         sock.send(plainjson.encode(message).encode() + b"\n")
     except OSError:
@@ -38,7 +40,7 @@ def send_line(sock: _socket.socket, message: Request) -> None:
 
 
 class Listener:
-    """Accepts clients and gives each, with its first line, to `opened`."""
+    """The monitor's socket. It passes each client, with its first line, to `opened`."""
 
     def __init__(self, loop: Loop, opened: Callable[[_socket.socket, Request], None]) -> None:
         self._loop = loop
@@ -65,9 +67,9 @@ class Listener:
         client = _socket.socket(fileno=fd)
         client.setblocking(False)
         received = bytearray()
-        self._loop.watch(fd, READ, lambda _: self._hello(client, received))
+        self._loop.watch(fd, READ, lambda _: self._read_first_line(client, received))
 
-    def _hello(self, client: _socket.socket, received: bytearray) -> None:
+    def _read_first_line(self, client: _socket.socket, received: bytearray) -> None:
         try:  # what follows the first line belongs to whoever takes the connection over
             data = client.recv(CHUNK_BYTES, _socket.MSG_PEEK)
             data = client.recv(data.find(b"\n") + 1 or len(data)) if data else b""
@@ -105,7 +107,7 @@ class Control:
         self._received = bytearray()
         self._unsent = bytearray()
         sock.setblocking(False)
-        loop.watch(sock.fileno(), READ, self._ready)
+        loop.watch(sock.fileno(), READ, self._on_ready)
 
     def send(self, message: Request) -> None:
         self._unsent += plainjson.encode(message).encode() + b"\n"
@@ -120,7 +122,7 @@ class Control:
             self._sock.close()
             self._on_close(self)
 
-    def _ready(self, events: int) -> None:
+    def _on_ready(self, events: int) -> None:
         if events & (READ | HUNG):
             self._receive()
         if events & WRITE:
@@ -143,7 +145,7 @@ class Control:
             self._serve(line)
 
     def _serve(self, line: bytes) -> None:
-        """Whatever is wrong with a request, it gets an answer."""
+        """Handle one request, and answer with an error if that fails."""
         request: Request = {}
         try:
             request = plainjson.decode(line)

@@ -39,7 +39,7 @@ class MonitorSilent(Unavailable):
 
 
 class ControlConnection(asyncio.Protocol):
-    """Requests to one monitor and its events.
+    """A connection that carries requests to one monitor, and its events.
 
     `on_event` gets each event; `on_lost` is called once when the connection has ended.
 
@@ -63,7 +63,7 @@ class ControlConnection(asyncio.Protocol):
         self._given_up: dict[int, str] = {}  # requests that nobody waits for any more
 
     async def open(self, sock: socket.socket, *, greet: bool = False) -> None:
-        """`greet` is for one that `connect` made, not the one that the monitor began with."""
+        """Take over the socket. Set `greet` if it comes from `connect`, not from the zygote."""
         sock.setblocking(False)
         loop = asyncio.get_running_loop()
         transport, _ = await loop.connect_accepted_socket(lambda: self, sock)
@@ -71,25 +71,27 @@ class ControlConnection(asyncio.Protocol):
             transport.write(b'{"op":"control"}\n')
 
     async def ask_state(self) -> dict[str, Any]:
-        """Waits without end. Raises MonitorGone."""
+        """Ask the monitor for the task's state, without a time limit. Raises MonitorGone."""
         return await self._request("state", {})
 
     async def call(self, op: str, **arguments: Any) -> dict[str, Any]:
-        """Raises MonitorRefused, MonitorSilent, and MonitorGone when the connection ends first."""
+        """Send a request and return its answer. Raises MonitorRefused, MonitorSilent and
+        MonitorGone.
+        """
         await self.await_word()
         try:
             async with asyncio.timeout(RUNTIME_S if op in _RUNTIME_CALLS else ANSWER_S):
                 return await self._request(op, arguments)
         except TimeoutError:
-            self.is_silent()
+            self.mark_silent()
             raise MonitorSilent from None
 
-    def is_silent(self) -> None:
-        """An answer is overdue."""
+    def mark_silent(self) -> None:
+        """Note that an answer is overdue; `call` sends nothing until the monitor speaks again."""
         self._speaks.clear()
 
     async def await_word(self) -> None:
-        """Returns at once unless the monitor is silent. Raises MonitorSilent if it stays so."""
+        """Wait briefly for a silent monitor to speak. Raises MonitorSilent if it doesn't."""
         if not self._speaks.is_set():
             try:
                 async with asyncio.timeout(SILENT_S):

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from sampan.runtime.monitor.loop import Children, Loop
     from sampan.runtime.monitor.oci import Runtime
 
-    class Monitor(Protocol):
-        """Whose container the process joins; it's told of the start and then of the end."""
+    class ExecHost(Protocol):
+        """The monitor of the container that an exec joins; it hears of the exec's start and end."""
 
         id: str
         loop: Loop
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 OUTPUT_GRACE_S = 2.0
 
 
-def streams_of(request: Request) -> frozenset[int]:
+def read_streams(request: Request) -> frozenset[int]:
     wanted = (1 if request.get("stdout") else 0, 2 if request.get("stderr") else 0)
     return frozenset(wanted) - {0}
 
@@ -48,8 +48,10 @@ class Exec:
 
     _serial = 0
 
-    def __init__(self, monitor: Monitor, name: str, sock: _socket.socket, request: Request) -> None:
-        """Raises OSError before the connection is taken over."""
+    def __init__(
+        self, monitor: ExecHost, name: str, sock: _socket.socket, request: Request
+    ) -> None:
+        """Start the process. Raises OSError before the connection is taken over."""
         self.pid = 0
         self._monitor = monitor
         self._name = name
@@ -72,21 +74,21 @@ class Exec:
         except OSError:
             self.stdio.failed()
             raise
-        self.stdio.on_change = self._changed
+        self.stdio.on_change = self._on_output_changed
         self.stdio.resize(*size)
         self._outlet = self.stdio.attach(
-            sock, streams=streams_of(request), stdin=bool(request.get("stdin"))
+            sock, streams=read_streams(request), stdin=bool(request.get("stdin"))
         )
         root = ["--root", str(request["root"])] if request.get("root") else []
         self._starter.run(
             [*root, "exec", "--detach", "--process", f"{os.getcwd()}/{self._spec}"],
             [monitor.id],
-            done=self._done,
-            exited=self._exited,
+            done=self._on_started,
+            exited=self._on_exit,
             first=self.stdio.terminal,
         )
 
-    def _done(self, error: str | None) -> None:
+    def _on_started(self, error: str | None) -> None:
         os.unlink(self._spec)
         if error is None:
             self.pid = self._starter.pid
@@ -96,7 +98,7 @@ class Exec:
             send_line(self._sock, {"error": error})
         self._outlet.start()
 
-    def _exited(self, code: int) -> None:
+    def _on_exit(self, code: int) -> None:
         self.pid = 0
         if self.stdio.drain():
             self.stdio.finish()
@@ -104,6 +106,6 @@ class Exec:
             self._monitor.loop.later(OUTPUT_GRACE_S, self.stdio.finish)
         self._monitor.exec_ended(self._name, code)
 
-    def _changed(self) -> None:
+    def _on_output_changed(self) -> None:
         if self.pid == 0 and self.stdio.ended and not self.stdio.finished:
             self.stdio.finish()

@@ -1,4 +1,5 @@
-"""Word of what nobody expected: a traceback in the state folder, a line in the daemon's log.
+"""Report a monitor's unexpected errors: a traceback in the state folder, a line in the daemon's
+log.
 
 The container goes on; so the reports are few, whatever repeats itself.
 """
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def write_trace(error: Exception) -> None:
-    """Into the working directory."""
+    """Append the error's traceback to monitor.err in the working directory."""
     import traceback  # large, and only for bugs
 
     try:
@@ -25,11 +26,11 @@ def write_trace(error: Exception) -> None:
 
 
 class MonitorNotice(Exception):
-    """Nothing's wrong with the monitor, but somebody should know."""
+    """A message for the daemon's log that needs no traceback."""
 
 
 class Faults:
-    """`tell` gets an event for the daemon."""
+    """A reporter that passes the first `LIMIT` errors to `tell`, as events for the daemon."""
 
     def __init__(self, tell: Callable[[dict[str, object]], None]) -> None:
         self._tell = tell

@@ -11,7 +11,6 @@ CHUNK_BYTES = 1 << 16
 
 
 def read(path: str) -> bytes:
-    """Raises OSError."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         content = part = os.read(fd, CHUNK_BYTES)
@@ -24,7 +23,6 @@ def read(path: str) -> bytes:
 
 
 def write(path: str, content: bytes) -> None:
-    """Replaces what was there. Raises OSError."""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o644)
     try:
         while content:

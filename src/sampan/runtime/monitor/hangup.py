@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Hangup:
-    """Calls `over` once, when reading the pty's master is worth another try."""
+    """A watch that calls `over` once, when reading the pty's master is worth another try."""
 
     def __init__(self, loop: Loop, master: int, over: Callable[[], object]) -> None:
         self._loop = loop

@@ -46,7 +46,9 @@ class Cutter:
         self._limit = limit
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Pieces that are whole now; one without a newline goes on in the next piece."""
+        """Add output and return the finished pieces; a piece without newline goes on in the
+        next.
+        """
         text = self.rest + data
         pieces = split_long(text, self._limit)
         self.rest = b"" if not pieces or pieces[-1].endswith(b"\n") else pieces.pop()
@@ -60,7 +62,9 @@ class PieceCounter:
         self._open: dict[str, tuple[str, int]] = {}  # by stream: the line's name, pieces so far
 
     def count(self, stream: str, *, last: bool) -> tuple[str, int]:
-        """The name of a piece's line and its number from 1; no name for a line of one piece."""
+        """Return the id of the piece's line and the piece's number from 1; ("", 0) for a whole
+        line.
+        """
         name, count = self._open.pop(stream, ("", 0))
         if last and not count:
             return "", 0

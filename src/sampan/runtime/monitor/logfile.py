@@ -25,7 +25,7 @@ _NEWLINE = "\x7f"  # stands for a newline while JSON escapes the rest; JSON leav
 
 
 class Stamp:
-    """RFC3339Nano of now, with the second's part kept between calls."""
+    """A clock that formats the time as RFC3339Nano, and caches the part up to the seconds."""
 
     def __init__(self) -> None:
         self._second = -1
@@ -41,7 +41,7 @@ class Stamp:
 
 
 def records(text: bytes, tail: str) -> bytes:
-    """Whole lines (`text` ends with a newline) as records ending in `tail`."""
+    """Encode whole lines (`text` ends with a newline) as JSON records that end in `tail`."""
     between = f'\\n{tail}{{"log":"'
     if len(text.translate(None, _ESCAPED)) == len(text) and _is_utf8(text):
         body = text[:-1].replace(b"\n", between.encode())
@@ -67,7 +67,7 @@ def _escape(text: str, between: str) -> str:
 
 
 def record(text: bytes, tail: str) -> bytes:
-    """A single record of text that may or may not end with a newline."""
+    """Encode text, with or without a final newline, as one JSON record that ends in `tail`."""
     body = _json.encode_basestring(text.decode("utf-8", "replace"))
     return f'{{"log":{body[:-1]}{tail}'.encode("utf-8", "replace")
 
@@ -103,7 +103,7 @@ class LogFile:
         if end == 0 and len(text) <= LINE_BYTES:
             self._partial[stream] = text
             return
-        tail = self._tail(stream)
+        tail = self._format_tail(stream)
         if has_long_line(text):
             self._write_long(stream, text, tail)
             return
@@ -115,7 +115,7 @@ class LogFile:
         for stream, text in self._partial.items():
             if text:
                 self._partial[stream] = b""
-                self._append(record(text, self._tail(stream)))
+                self._append(record(text, self._format_tail(stream)))
 
     def close(self) -> None:
         self.flush()
@@ -124,7 +124,7 @@ class LogFile:
             self._fd = -1
         self._rotation.close()
 
-    def _tail(self, stream: str) -> str:
+    def _format_tail(self, stream: str) -> str:
         return f'","stream":"{stream}",{self._attrs}"time":"{self._stamp.now()}"}}\n'
 
     def _write_long(self, stream: str, text: bytes, tail: str) -> None:

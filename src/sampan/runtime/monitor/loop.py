@@ -97,7 +97,7 @@ class Loop:
             self._fire()
 
     def guard(self, callback: Callable[..., object], *arguments: object) -> bool:
-        """Call it; False if it raised, which is reported."""
+        """Call `callback`; report what it raises and return False then."""
         try:
             callback(*arguments)
         except Exception as error:  # noqa: BLE001 - reported
@@ -121,7 +121,7 @@ class Loop:
 
 
 class Children:
-    """Statuses of children by pid: the exit code, or 128 + n for signal n."""
+    """The reaper of child processes. A status is the exit code, or 128 + n for signal n."""
 
     def __init__(self, loop: Loop) -> None:
         self._callbacks: dict[int, Callable[[int], None]] = {}
@@ -133,8 +133,8 @@ class Children:
         _signal.set_wakeup_fd(wake_in, warn_on_full_buffer=False)
         loop.watch(self._wake, READ, self._reap)
 
-    def launching(self, change: int) -> None:
-        """+1 before a runtime is started whose child's pid isn't known yet, -1 after."""
+    def count_launches(self, change: int) -> None:
+        """Count runtime calls (+1, then -1) during which statuses of unknown children are kept."""
         self._launching += change
         if not self._launching:
             self._strays.clear()

@@ -29,7 +29,7 @@ import time
 
 from sampan.runtime.monitor import exitfile, files, plainjson, runningfile
 from sampan.runtime.monitor.connections import SOCKET_NAME, Control, Listener, send_line
-from sampan.runtime.monitor.execs import Exec, streams_of
+from sampan.runtime.monitor.execs import Exec, read_streams
 from sampan.runtime.monitor.faults import Faults, write_trace
 from sampan.runtime.monitor.logfile import LogFile
 from sampan.runtime.monitor.loop import Children, Loop
@@ -54,7 +54,7 @@ class Monitor:
         self.children = Children(self.loop)
         self.id = str(task["id"])
         self._bundle = str(task["bundle"])
-        self._oom = OomWatch(self.loop, str(task["oom_file"]), self._out_of_memory)
+        self._oom = OomWatch(self.loop, str(task["oom_file"]), self._on_oom)
         self._was_out_of_memory = False
         argv = task["runtime"]
         assert isinstance(argv, list)
@@ -71,7 +71,7 @@ class Monitor:
         )
         rows, columns = int(str(task["rows"])), int(str(task["columns"]))
         self.stdio.resize(rows, columns)
-        self.stdio.on_change = self._output_changed
+        self.stdio.on_change = self._on_output_changed
         self._state = "created"
         self._pid = 0
         self._started_ns = 0
@@ -81,7 +81,7 @@ class Monitor:
         self._controls: list[Control] = []
         self._holder: Control | None = None  # who paused the container for as long as it's there
         self._asking: list[tuple[Control, Request]] = []  # until launching is decided
-        self._listener = Listener(self.loop, self._opened)
+        self._listener = Listener(self.loop, self._on_client)
         self._add_control(_socket.socket(fileno=control))
         self._controls[0].send({"event": "ready"})
 
@@ -100,22 +100,22 @@ class Monitor:
 
     def _add_control(self, sock: _socket.socket) -> None:
         self._controls.append(
-            Control(self.loop, sock, handle=self._handle, closed=self._control_closed)
+            Control(self.loop, sock, handle=self._handle, closed=self._on_control_closed)
         )
 
-    def _control_closed(self, control: Control) -> None:
+    def _on_control_closed(self, control: Control) -> None:
         self._controls.remove(control)
         if control is self._holder:
             self._thaw()
         self._quit_if_done()
 
-    def _opened(self, sock: _socket.socket, request: Request) -> None:
+    def _on_client(self, sock: _socket.socket, request: Request) -> None:
         match request.get("op"):
             case "control":
                 self._add_control(sock)
             case "attach":
                 outlet = self.stdio.attach(
-                    sock, streams=streams_of(request), stdin=bool(request.get("stdin"))
+                    sock, streams=read_streams(request), stdin=bool(request.get("stdin"))
                 )
                 send_line(sock, {"ok": {}})
                 outlet.start()
@@ -135,7 +135,7 @@ class Monitor:
             case "state" if self._state == "launching":
                 self._asking.append((control, request))
             case "state":
-                control.reply(request, ok=self._facts())
+                control.reply(request, ok=self._describe())
             case "kill":
                 self._kill(control, request)
             case "resize":
@@ -153,7 +153,7 @@ class Monitor:
                 control.reply(request, error=f"unknown request {other}")
 
     def _hold(self, control: Control, request: Request) -> None:
-        """Paused until `control` resumes it, or is closed: a daemon may die."""
+        """Pause the container until `control` resumes it or is closed, since the daemon may die."""
 
         def paused(code: int, text: str) -> None:
             if not code:
@@ -175,7 +175,7 @@ class Monitor:
         else:
             control.reply(request, ok={})
 
-    def _facts(self) -> dict[str, object]:
+    def _describe(self) -> dict[str, object]:
         return {
             "state": self._state,
             "pid": self._pid,
@@ -241,18 +241,18 @@ class Monitor:
             self._state = "running"
             runningfile.write(self._pid, self._started_ns)
             moments.append(time.monotonic_ns())
-            control.reply(request, ok={**self._facts(), "moments_ns": moments})
+            control.reply(request, ok={**self._describe(), "moments_ns": moments})
             self._oom.begin()
             self._answer_asking()
             if self._early_exit is not None:
                 self._end(*self._early_exit)
 
         starter.run(
-            ["create", "--bundle", self._bundle], [self.id], done=created, exited=self._exited
+            ["create", "--bundle", self._bundle], [self.id], done=created, exited=self._on_exit
         )
 
     def _abandon(self, control: Control, request: Request, step: str, error: str) -> None:
-        """Launching failed: leave nothing of the container, then say why."""
+        """Delete a container whose launch failed, then answer the request with the error."""
         self._state = "failed"
 
         def deleted(_code: int, _text: str) -> None:
@@ -267,10 +267,10 @@ class Monitor:
 
     def _answer_asking(self) -> None:
         for control, request in self._asking:
-            control.reply(request, ok=self._facts())
+            control.reply(request, ok=self._describe())
         self._asking = []
 
-    def _exited(self, code: int) -> None:
+    def _on_exit(self, code: int) -> None:
         self._early_exit = (code, time.time_ns())
         if self._state == "running":
             self._end(*self._early_exit)
@@ -287,7 +287,7 @@ class Monitor:
         if self.stdio.drain():
             self._record()
 
-    def _out_of_memory(self) -> None:
+    def _on_oom(self) -> None:
         self._was_out_of_memory = True
         self._tell({"event": "oom"})
 
@@ -300,9 +300,9 @@ class Monitor:
         self._tell({"event": "exit", **self._exit})
         self.loop.guard(self._write_exit)  # no space, say
         if self._quick.delete(self.id):
-            self._deleted(0, "")
+            self._on_deleted(0, "")
         else:
-            self.runtime.capture(["delete", "--force", self.id], self._deleted)
+            self.runtime.capture(["delete", "--force", self.id], self._on_deleted)
 
     def _write_exit(self) -> None:
         assert self._exit is not None
@@ -317,7 +317,7 @@ class Monitor:
         finally:
             os.close(folder)
 
-    def _deleted(self, code: int, text: str) -> None:
+    def _on_deleted(self, code: int, text: str) -> None:
         self._state = "gone"
         self._listener.close()
         self._tell({"event": "gone", "error": text if code else ""})
@@ -346,7 +346,7 @@ class Monitor:
 
     # -- the end
 
-    def _output_changed(self) -> None:
+    def _on_output_changed(self) -> None:
         if self._state == "draining" and self.stdio.ended:
             self._record()
         self._quit_if_done()
@@ -361,7 +361,7 @@ class Monitor:
 
 
 def main(state: str, control: int, program: int = -1) -> None:
-    """Body of a forked monitor; returns when its work is done."""
+    """Run a monitor in the state folder until its work is done."""
     os.chdir(state)
     for number in (_signal.SIGHUP, _signal.SIGINT, _signal.SIGTERM):
         _signal.signal(number, _signal.SIG_IGN)

@@ -29,8 +29,9 @@ _DEFAULT_SIGNALS = [
 
 
 class ConsoleSocket:
-    """Where the runtime delivers a terminal. The path is short whatever the state folder's is:
-    a socket's name has 108 bytes, and the working directory of a monitor is that folder."""
+    """The socket on which the runtime delivers a terminal. Its path goes through /proc/<pid>/cwd,
+    since a socket's name has only 108 bytes.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -41,7 +42,9 @@ class ConsoleSocket:
         self.path = f"/proc/{os.getpid()}/cwd/{name}"
 
     def receive(self) -> int:
-        """The master's descriptor, after the runtime has ended; -1 if it sent none."""
+        """Return the descriptor of the pty's master once the runtime has ended; -1 if it sent
+        none.
+        """
         try:
             fd, _ = self._listener._accept()  # type: ignore[attr-defined]  # noqa: SLF001 - no socket object
         except BlockingIOError:
@@ -77,8 +80,9 @@ def _put_first(pid: int) -> None:
 
 
 class Runtime:
-    """`argv` is the program with the arguments of every call (`--root` included). `program` is
-    the descriptor of what is executed (runtime/sealed.py); -1 is the file at argv's path."""
+    """A caller of the OCI runtime. `argv` begins every call; `program` is the descriptor of a
+    sealed copy to execute (runtime/sealed.py), or -1 for the file at argv's path.
+    """
 
     def __init__(self, argv: list[str], children: Children, program: int = -1) -> None:
         self._argv = [*argv, "--log=/dev/null"]
@@ -121,7 +125,7 @@ class Runtime:
         self._children.expect(pid, done)
 
     def capture(self, arguments: list[str], done: Callable[[int, str], None]) -> None:
-        """A call without input whose stderr is given to `done` too."""
+        """Start a call without input, and give its exit code and stderr to `done`."""
         try:
             null = os.open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
         except OSError as error:  # too many open files

@@ -1,4 +1,4 @@
-"""When the container's memory ran out: told as it happens, and counted at the end.
+"""Report when a container's memory runs out, and count its OOM kills.
 
 `path` is the cgroup's memory.oom_control (version 1) or memory.events (version 2). Version 1
 signals an eventfd whenever memory is out, also where the OOM killer is switched off; version 2
@@ -21,7 +21,7 @@ _V1_NAME = "memory.oom_control"
 
 
 class OomWatch:
-    """`tell` is called for each time. Without such a file nothing happens."""
+    """A watch of the cgroup's file at `path` that calls `tell` whenever memory runs out."""
 
     def __init__(self, loop: Loop, path: str, tell: Callable[[], object]) -> None:
         self._loop = loop
@@ -43,16 +43,16 @@ class OomWatch:
                 self._begin_v1()
             elif self._path:
                 self._open(self._path)
-                self._loop.watch(self._fds[0], select.POLLPRI, self._changed)
+                self._loop.watch(self._fds[0], select.POLLPRI, self._on_change)
         except OSError:
             self.end()
 
     def look(self) -> None:
-        """Tell what has just happened now, not in the next round of the loop."""
+        """Check for an OOM event now, without waiting for the loop's next round."""
         if self._fds and self._path.endswith(_V1_NAME):
-            self._signalled()
+            self._on_signal()
         elif self._fds:
-            self._changed()
+            self._on_change()
 
     def _open(self, path: str, flags: int = os.O_RDONLY) -> int:
         self._fds.append(os.open(path, flags | os.O_CLOEXEC))
@@ -66,9 +66,9 @@ class OomWatch:
         register = self._open(f"{folder}cgroup.event_control", os.O_WRONLY)
         os.write(register, b"%d %d" % (events, control))
         os.close(self._fds.pop())
-        self._loop.watch(events, READ, self._signalled)
+        self._loop.watch(events, READ, self._on_signal)
 
-    def _signalled(self, _events: int = 0) -> None:
+    def _on_signal(self, _events: int = 0) -> None:
         try:
             os.eventfd_read(self._fds[0])
         except BlockingIOError:
@@ -78,7 +78,7 @@ class OomWatch:
         else:
             self.end()
 
-    def _changed(self, _events: int = 0) -> None:
+    def _on_change(self, _events: int = 0) -> None:
         try:  # one read, which it needs to be no longer ready: systemd may be removing the group
             kills = _count_kills(os.pread(self._fds[0], 4096, 0))
         except OSError:  # the group is gone
@@ -89,7 +89,7 @@ class OomWatch:
             self._tell()
 
     def end(self) -> None:
-        """Idempotent."""
+        """Stop watching. Idempotent."""
         for fd in self._fds:
             self._loop.forget(fd)
             os.close(fd)

@@ -1,4 +1,4 @@
-"""One attached client: what it still has to be sent, and what it sends as stdin.
+"""Buffer the output for one attached client, and read the client's stdin.
 
 A client that reads slowly makes the container wait once `MEMORY_BYTES` are queued, so that it
 gets everything; one that reads nothing at all for `STALL_S` holds nobody up any longer: what it
@@ -26,7 +26,7 @@ CHUNK_BYTES = 1 << 16
 
 
 class Outlet:
-    """Owns `sock`. `streams` names the outputs wanted (1, 2); `stdin` takes what arrives."""
+    """An attached client's socket. `streams` names the wanted outputs: 1, 2 or both."""
 
     def __init__(
         self,
@@ -54,25 +54,25 @@ class Outlet:
         self._finishing = False
         self._reading = False
         self._parked = False
-        loop.watch(sock.fileno(), 0, self._ready)
+        loop.watch(sock.fileno(), 0, self._on_ready)
 
     @property
     def holds_back(self) -> bool:
-        """The source should wait for this client."""
+        """True if the process's output should wait for this client."""
         return not self.closed and self._queued > MEMORY_BYTES and self._spool < 0
 
     def start(self) -> None:
-        """From now on data may be sent (the reply to the request has been)."""
+        """Begin to send output; call it once the client's request has been answered."""
         self._started = True
         self._flush()
 
     def read_input(self, wanted: bool) -> None:
-        """Whether stdin is to be taken from this client at the moment."""
+        """Start or stop reading stdin from this client."""
         self._reading = wanted and self.on_input is not None
         if self._parked and self._reading:
             self._parked = False
-            self._loop.watch(self._sock.fileno(), READ, self._ready)
-        self._arm()
+            self._loop.watch(self._sock.fileno(), READ, self._on_ready)
+        self._update_events()
 
     def push(self, data: bytes) -> None:
         if self.closed:
@@ -87,7 +87,7 @@ class Outlet:
             self._timer = self._loop.later(STALL_S, self._check_stall)
 
     def finish(self) -> None:
-        """No more output: close when all is sent."""
+        """Close the connection as soon as all queued output is sent."""
         if not self.closed and not self._finishing:
             self._finishing = True
             self._loop.cancel(self._timer)
@@ -108,7 +108,9 @@ class Outlet:
         self._changed(self)
 
     def _discard_input(self) -> None:
-        """Closing with unread input would reach the client as a reset, before its last bytes."""
+        """Read and drop pending input: closing with it would reset the client before its last
+        bytes.
+        """
         try:
             self._sock.shutdown(_socket.SHUT_RD)
             while self._sock.recv(CHUNK_BYTES):
@@ -116,13 +118,13 @@ class Outlet:
         except OSError:
             return
 
-    def _ready(self, events: int) -> None:
+    def _on_ready(self, events: int) -> None:
         if events & READ:
             self._receive()
         if not self.closed and events & WRITE:
             self._flush()
         if not self.closed and events & HUNG and not self._reading:
-            self._output_broken()
+            self._drop_output()
 
     def _receive(self) -> None:
         try:
@@ -136,8 +138,8 @@ class Outlet:
         else:
             self._end_input()
 
-    def _output_broken(self) -> None:
-        """The client is gone; what it had sent as stdin is still taken, when there's room."""
+    def _drop_output(self) -> None:
+        """Drop the output for a client that is gone, but go on reading the stdin that it sent."""
         self.streams = frozenset()
         self._queue.clear()
         self._queued = 0
@@ -151,11 +153,11 @@ class Outlet:
     def _end_input(self) -> None:
         sink, self.on_input = self.on_input, None
         self._reading = False
-        self._arm()
+        self._update_events()
         if sink is not None:
             sink(b"")
 
-    def _arm(self) -> None:
+    def _update_events(self) -> None:
         if not self.closed:
             events = READ if self._reading else 0
             if self._started and (self._queue or self._spool_written > self._spool_read):
@@ -171,12 +173,12 @@ class Outlet:
         except BlockingIOError:
             pass
         except OSError:
-            self._output_broken()
+            self._drop_output()
             return
         if self._finishing and not self._queue and self._spool < 0:
             self.close()
             return
-        self._arm()
+        self._update_events()
         if held and not self.holds_back:
             self._changed(self)
 
@@ -222,7 +224,7 @@ class Outlet:
         if self._spool_written > SPOOL_BYTES:
             self.close()
             return
-        self._arm()
+        self._update_events()
 
     def _refill(self) -> bool:
         """Take the next piece of the spool into memory; drop the spool when it's read."""

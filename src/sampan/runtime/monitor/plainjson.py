@@ -27,7 +27,7 @@ _scan = _json.make_scanner(_ScanOptions)  # type: ignore[arg-type]  # any object
 
 
 def decode(data: bytes) -> dict[str, object]:
-    """One JSON object. Raises ValueError."""
+    """Parse one JSON object. Raises ValueError."""
     try:
         value = _scan(data.decode().strip(), 0)[0]
     except StopIteration as error:

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 
 class Starter:
+    """A launcher of one process through the OCI runtime."""
+
     def __init__(self, runtime: Runtime, children: Children, stdio: Stdio, name: str) -> None:
         self.pid = 0
         self.stdio = stdio
@@ -50,9 +52,9 @@ class Starter:
             done(error)
             if error is None:
                 self._children.expect(self.pid, exited)
-            self._children.launching(-1)
+            self._children.count_launches(-1)
 
-        self._children.launching(+1)
+        self._children.count_launches(+1)
         self._runtime.call(
             [*verb, *options, *operands],
             self.stdio.child_ends,

@@ -1,4 +1,4 @@
-"""What `crun start` and `crun delete` do, done here: two processes less for each container.
+"""Do the work of `crun start` and `crun delete` in the monitor, to save two processes a container.
 
 Most of what these two calls take is loading the program and reading the configuration again. The
 container itself has been made by `crun create`, and waits at a pipe for one byte:
@@ -22,7 +22,7 @@ _BY_SYSTEMD = "--systemd-cgroup"
 
 
 class QuickRuntime:
-    """`argv` as in oci.py; `cgroup` is the container's group, "" if it isn't known."""
+    """A shortcut for crun's start and delete. `cgroup` is the container's group, "" if unknown."""
 
     def __init__(self, argv: list[str], cgroup: str, cgroups: str = CGROUPS) -> None:
         self._is_scope = _BY_SYSTEMD in argv
@@ -33,7 +33,7 @@ class QuickRuntime:
         self._cgroups = cgroups
 
     def start(self, container: str) -> bool:
-        """Let a created container begin; whether it does."""
+        """Let a created container begin. Return False if `crun start` has to do it."""
         if not self._root:
             return False
         fifo = f"{self._root}/{container}/exec.fifo"
@@ -49,12 +49,14 @@ class QuickRuntime:
         return True
 
     def delete(self, container: str) -> bool:
-        """Forget a container whose processes have all ended; whether nothing is left."""
+        """Remove an ended container's state and cgroup. Return False if `crun delete` has to do
+        it.
+        """
         if not self._root or not self._cgroup:
             return False
         state = f"{self._root}/{container}"
         try:
-            for folder in self._groups():
+            for folder in self._list_group_folders():
                 if not self._is_scope:
                     _remove_group(folder)
                 elif not _is_empty(folder):
@@ -66,8 +68,8 @@ class QuickRuntime:
             return False
         return True
 
-    def _groups(self) -> list[str]:
-        """The group's folder in each hierarchy. Those may have become more since its start."""
+    def _list_group_folders(self) -> list[str]:
+        """Return the group's folder in each hierarchy that is mounted now."""
         if os.path.exists(f"{self._cgroups}/cgroup.controllers"):  # version 2
             return [f"{self._cgroups}/{self._cgroup}"]
         names = os.listdir(self._cgroups)
@@ -82,7 +84,7 @@ def _remove_group(folder: str) -> None:
 
 
 def _is_empty(folder: str) -> bool:
-    """Whether no process is left in a group of version 2, which may have gone already."""
+    """Return whether no process is left in a group of version 2, which may have gone already."""
     try:
         with open(f"{folder}/cgroup.events", "rb") as source:
             return b"populated 0" in source.read()

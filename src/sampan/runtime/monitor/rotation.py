@@ -33,7 +33,9 @@ _NICE = 10
 
 
 class Rotation:
-    """`expect` calls back with a child's status; without it `settle` has to be called."""
+    """The rotation of one log. `expect` reports a compressing child's end; without it, call
+    `settle`.
+    """
 
     def __init__(
         self, path: str, *, max_files: int, compress: bool, expect: Expect | None = None
@@ -87,7 +89,7 @@ class Rotation:
             self._give_up()
             return
         if pid:
-            self._packed(pid, os.waitstatus_to_exitcode(raw))
+            self._on_packed(pid, os.waitstatus_to_exitcode(raw))
 
     def _pack_next(self) -> None:
         """Compress the youngest file that isn't, unless one is being compressed."""
@@ -121,9 +123,9 @@ class Rotation:
             return
         self._child, self._number = child, number
         if self._expect is not None:
-            self._expect(child, lambda status: self._packed(child, status))
+            self._expect(child, lambda status: self._on_packed(child, status))
 
-    def _packed(self, child: int, status: int) -> None:
+    def _on_packed(self, child: int, status: int) -> None:
         if child != self._child:
             return
         number, self._child, self._number = self._number, 0, 0
@@ -148,7 +150,7 @@ class Rotation:
 
 
 def pack(source: int, target: int) -> NoReturn:
-    """Body of the child: the text of `source`, compressed, to `target`."""
+    """Compress `source` into `target` in a forked child, and exit."""
     status = 1
     try:
         # the container's pipes and the clients' sockets must not stay open because of us

@@ -1,4 +1,4 @@
-"""Which process is the container's, for a daemon that finds its monitor silent or gone.
+"""The record of the container's process, for a daemon that finds its monitor silent or gone.
 
     {"pid": 123, "tick": 456, "started_ns": 789}
 
@@ -13,14 +13,14 @@ NAME = "running.json"
 
 
 def write(pid: int, started_ns: int) -> None:
-    """Into the working directory."""
+    """Write running.json into the working directory; ignore failures."""
     try:
-        record = {"pid": pid, "tick": _start_tick(pid), "started_ns": started_ns}
+        record = {"pid": pid, "tick": _read_start_tick(pid), "started_ns": started_ns}
         files.write(NAME, plainjson.encode(record).encode())
     except OSError:
         return  # it has ended; or no space
 
 
-def _start_tick(pid: int) -> int:
-    """Field 22 of /proc/pid/stat."""
+def _read_start_tick(pid: int) -> int:
+    """Return the clock tick at which the process started: field 22 of /proc/pid/stat."""
     return int(files.read(f"/proc/{pid}/stat").rsplit(b")", 1)[1].split()[19])

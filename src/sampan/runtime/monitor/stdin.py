@@ -1,4 +1,4 @@
-"""What a process is given to read: a pipe, or the master of its terminal."""
+"""A process's standard input: a pipe, or the master of its terminal."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ if TYPE_CHECKING:
 STDIN_BYTES = 1 << 16  # in memory; more isn't taken from the clients
 
 
-def _nothing() -> None:
+def _do_nothing() -> None:
     return
 
 
 class Stdin:
-    """Writes to the process without ever blocking.
+    """A writer to the process that never blocks.
 
     A pipe that nobody reads any more is closed. A terminal isn't: it may be opened again, and is
     watched only while it takes nothing, since it reports a hangup as long as nobody has it open.
@@ -31,9 +31,9 @@ class Stdin:
         self._terminal = terminal
         self._buffer = bytearray()
         self._closing = False
-        self.changed: Callable[[], object] = _nothing
+        self.changed: Callable[[], object] = _do_nothing
         if not terminal:
-            loop.watch(fd, 0, self._ready)
+            loop.watch(fd, 0, self._on_ready)
 
     @property
     def has_room(self) -> bool:
@@ -56,14 +56,14 @@ class Stdin:
             self._fd = -1
             self._buffer.clear()
 
-    def _ready(self, events: int) -> None:
+    def _on_ready(self, events: int) -> None:
         if events & WRITE and self._buffer:
             self._flush()
         elif events & ~WRITE:
-            self._hung_up()
+            self._on_hangup()
         self.changed()
 
-    def _hung_up(self) -> None:
+    def _on_hangup(self) -> None:
         if not self._terminal:
             self.close()
             return
@@ -80,7 +80,7 @@ class Stdin:
             self._wait_for_room()
             return
         except OSError:
-            self._hung_up()
+            self._on_hangup()
             return
         if self._closing:
             self.close()
@@ -92,6 +92,6 @@ class Stdin:
     def _wait_for_room(self) -> None:
         if self._terminal:
             self._loop.forget(self._fd)
-            self._loop.watch(self._fd, WRITE, self._ready)
+            self._loop.watch(self._fd, WRITE, self._on_ready)
         else:
             self._loop.change(self._fd, WRITE)

@@ -38,12 +38,12 @@ _NAMES = {STDOUT: "stdout", STDERR: "stderr"}
 _HEADER = _struct.Struct(">BxxxL")  # Docker's stream frame
 
 
-def _nothing() -> None:
+def _do_nothing() -> None:
     return
 
 
 def read_now(fd: int) -> str:
-    """The text that is there; doesn't wait."""
+    """Return the text that can be read from `fd` without waiting."""
     os.set_blocking(fd, False)
     try:
         return os.read(fd, CHUNK_BYTES).decode("utf-8", "replace").strip()
@@ -52,7 +52,7 @@ def read_now(fd: int) -> str:
 
 
 class Stdio:
-    """Made before the process, connected by `started`, ended by `drain`."""
+    """A process's streams: made before the process, connected by `started`, ended by `drain`."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class Stdio:
         self.terminal = terminal
         self.outlets: list[Outlet] = []
         self.finished = False
-        self.on_change: Callable[[], object] = _nothing  # the output ended, or a client went
+        self.on_change: Callable[[], object] = _do_nothing  # the output ended, or a client went
         self._loop = loop
         self._stdin_once = stdin_once and not terminal
         self._open_stdin = open_stdin
@@ -102,11 +102,11 @@ class Stdio:
 
     def _set_stdin(self, stdin: Stdin) -> None:
         self._stdin = stdin
-        stdin.changed = self._input_wanted
+        stdin.changed = self._update_input
 
     @property
     def child_ends(self) -> tuple[int, ...]:
-        """Descriptors for 0, 1 and 2 of the runtime."""
+        """The descriptors that the runtime gets as 0, 1 and 2."""
         return self._child_ends
 
     def close_child_ends(self) -> None:
@@ -115,7 +115,7 @@ class Stdio:
         self._child_ends = ()
 
     def started(self, master: int) -> None:
-        """The process exists: take its output. `master` is the pty, or -1."""
+        """Begin to read the started process's output. `master` is the pty, or -1."""
         self.close_child_ends()
         if self.terminal:
             os.close(self._pipes.pop(STDERR))
@@ -126,12 +126,14 @@ class Stdio:
         for stream, fd in self._pipes.items():
             os.set_blocking(fd, False)
             self._sources[fd] = stream
-            self._loop.watch(fd, READ, self._reader(fd))
+            self._loop.watch(fd, READ, self._make_reader(fd))
         self._pipes = {}
-        self._input_wanted()
+        self._update_input()
 
     def failed(self) -> str:
-        """The process won't come: close all; returns what the runtime said."""
+        """Close all streams of a process that didn't start, and return the runtime's error
+        output.
+        """
         self.close_child_ends()
         said = read_now(self._pipes[STDERR]) if STDERR in self._pipes else ""
         for pipe in self._pipes.values():
@@ -141,20 +143,20 @@ class Stdio:
         return said
 
     def attach(self, sock: _socket.socket, *, streams: frozenset[int], stdin: bool) -> Outlet:
-        """A new client; nothing is sent to it before its `start`."""
+        """Add a client and return its outlet, which sends nothing before its `start`."""
         outlet = Outlet(
             self._loop,
             sock,
             streams=streams,
             spool_dir=self._spool_dir,
-            changed=self._outlet_changed,
+            changed=self._on_outlet_changed,
         )
         self.outlets.append(outlet)
         if self.finished:
             outlet.finish()
             return outlet
         if stdin and self._open_stdin:
-            outlet.on_input = self._input
+            outlet.on_input = self._on_input
             outlet.read_input(self._stdin is not None and self._stdin.has_room)
         return outlet
 
@@ -167,13 +169,12 @@ class Stdio:
 
     @property
     def ended(self) -> bool:
-        """No output will come any more."""
+        """True once all outputs have ended."""
         return not self._sources
 
     def drain(self) -> bool:
-        """The process has ended: take what is there whatever the clients do.
-
-        True when all sources have ended.
+        """Read the ended process's remaining output without waiting for clients; return whether all
+        outputs have ended.
         """
         self._ending = True
         for fd in list(self._sources):
@@ -198,11 +199,11 @@ class Stdio:
         for outlet in list(self.outlets):
             outlet.finish()
 
-    def _reader(self, fd: int) -> Handler:
+    def _make_reader(self, fd: int) -> Handler:
         return lambda _events: self._read(fd)
 
     def _read(self, fd: int) -> bool:
-        """One read(2); False when there was nothing."""
+        """Read once and pass the data on; return False if there was none."""
         try:
             data = os.read(fd, CHUNK_BYTES)
         except BlockingIOError:
@@ -219,17 +220,17 @@ class Stdio:
         return True
 
     def _wait_for_reopening(self) -> None:
-        """Nobody has the terminal open: for now, as the process is still there."""
+        """Stop polling a terminal that nobody has open, until the process opens it again."""
         self._loop.forget(self._master)
         if self._hangup is not None:
             self._hangup.close()
-        self._hangup = Hangup(self._loop, self._master, self._reopened)
+        self._hangup = Hangup(self._loop, self._master, self._on_reopened)
 
-    def _reopened(self) -> None:
-        self._loop.watch(self._master, 0 if self._held else READ, self._reader(self._master))
+    def _on_reopened(self) -> None:
+        self._loop.watch(self._master, 0 if self._held else READ, self._make_reader(self._master))
 
     def _spread(self, stream: int, data: bytes) -> None:
-        """One that fails, the log or a client, is no reason to keep it from the others."""
+        """Pass output to the log and to all clients; a failure of one doesn't affect the others."""
         if self._log is not None:
             self._loop.guard(self._log.write, _NAMES[stream], data)
         if self.outlets:
@@ -240,10 +241,11 @@ class Stdio:
         self._hold()
 
     def log_changed(self) -> None:
-        """The log may take more than it did."""
+        """Resume reading if the log no longer holds the output back."""
         self._hold()
 
     def _hold(self) -> None:
+        """Stop reading output while a client or the log holds it back; else resume."""
         held = any(outlet.holds_back for outlet in self.outlets) or (
             self._log is not None and self._log.holds_back
         )
@@ -263,22 +265,22 @@ class Stdio:
         if not self._sources:
             self.on_change()
 
-    def _outlet_changed(self, outlet: Outlet) -> None:
+    def _on_outlet_changed(self, outlet: Outlet) -> None:
         if outlet.closed and outlet in self.outlets:
             self.outlets.remove(outlet)
             self.on_change()
         self._hold()
 
-    def _input(self, data: bytes) -> None:
+    def _on_input(self, data: bytes) -> None:
         if self._stdin is None:
             return
         if data:
             self._stdin.write(data)
         elif self._stdin_once:
             self._stdin.end()
-        self._input_wanted()
+        self._update_input()
 
-    def _input_wanted(self) -> None:
+    def _update_input(self) -> None:
         wanted = self._stdin is not None and self._stdin.has_room
         for outlet in self.outlets:
             outlet.read_input(wanted)

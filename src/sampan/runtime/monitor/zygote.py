@@ -19,7 +19,7 @@ MESSAGE_BYTES = 4096
 
 
 def _detach_stdio() -> None:
-    """Standard input is linux/nulldevice.py's: monitors hand it on to containers."""
+    """Point stdout and stderr at stdin, the read-only /dev/null of linux/nulldevice.py."""
     for number in (1, 2):
         os.dup2(0, number)
 

@@ -77,7 +77,7 @@ def test_unknown_names_go_outside_or_dont_exist():
 def test_reverse_name_is_found_for_both_notations():
     assert b"\3web\3net\0" in answered(query("2.0.0.10.in-addr.arpa", dns.PTR))
     assert answered(query("nosense.in-addr.arpa", dns.PTR)) is None
-    assert dns._reversed_address("1" + ".0" * 30 + ".f.ip6.arpa") == "f000::1"
+    assert dns._parse_reverse_name("1" + ".0" * 30 + ".f.ip6.arpa") == "f000::1"
 
 
 @pytest.mark.parametrize(

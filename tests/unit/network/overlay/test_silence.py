@@ -88,7 +88,7 @@ def test_a_node_that_left_the_swarm_is_forgotten() -> None:
 def test_a_large_swarm_is_asked_in_turns() -> None:
     nodes = {f"end{number}": f"10.0.{number // 250}.{number % 250}" for number in range(150)}
     watch = NodeWatch(nodes=lambda: nodes, inside=_nowhere, tell=_nowhere)
-    turns = [watch._turn(nodes) for _ in range(3)]
+    turns = [watch._choose_next(nodes) for _ in range(3)]
     assert max(map(len, turns)) < len(nodes)
     assert {**turns[0], **turns[1], **turns[2]} == nodes
 

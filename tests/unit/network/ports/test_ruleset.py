@@ -55,7 +55,7 @@ def test_port_stands_in_the_map_of_its_address(host_ip, target, element):
 
 def test_only_ipv6_leaves_the_hosts_loopback_alone():
     assert "ip6 daddr ::1 return" in table_text(IPV6, "t")
-    assert "daddr != " not in table_text(IPV4, "t")
+    assert " return" not in table_text(IPV4, "t")
 
 
 @pytest.mark.parametrize("family", [IPV4, IPV6])
