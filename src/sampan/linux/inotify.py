@@ -28,10 +28,10 @@ class FolderWatch:
         """Start watching. Raises OSError (EMFILE: the user has too many inotify instances)."""
         self._fd = _libc.inotify_init1(_NONBLOCK_CLOEXEC)
         if self._fd < 0:
-            raise _make_error("inotify_init1")
+            raise make_error("inotify_init1")
         mask = IN_MODIFY | IN_CLOSE_WRITE | IN_MOVED_FROM | IN_MOVED_TO | IN_CREATE | IN_DELETE
         if _libc.inotify_add_watch(self._fd, os.fsencode(folder), mask) < 0:
-            error = _make_error("inotify_add_watch")
+            error = make_error("inotify_add_watch")
             os.close(self._fd)
             raise error
         self._changed = asyncio.Event()
@@ -57,6 +57,7 @@ class FolderWatch:
         self._changed.set()
 
 
-def _make_error(call: str) -> OSError:
+def make_error(subject: str) -> OSError:
+    """Return the error of the last failed C call; `subject` is a path or the call's name."""
     number = ctypes.get_errno()
-    return OSError(number, f"{call}: {os.strerror(number)}")
+    return OSError(number, os.strerror(number), subject)

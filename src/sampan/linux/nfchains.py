@@ -12,7 +12,7 @@ from typing import NamedTuple
 from sampan.lib.dataclass import dataclass
 from sampan.linux import nfmessages as nf
 from sampan.linux.nfmessages import Message
-from sampan.linux.rtmessages import CREATE, attr, attributes
+from sampan.linux.rtmessages import CREATE, attr, attributes, nest, pack_text
 
 PREROUTING, FORWARD, OUTPUT, POSTROUTING = 0, 2, 3, 4  # NF_INET_*
 ACCEPT, DROP = 1, 0  # NF_*
@@ -74,7 +74,7 @@ def list_chains() -> dict[Chain, Hook | None]:
 
 def list_rules(chain: Chain) -> list[Rule]:
     """Return the chain's rules in order; none if the chain doesn't exist."""
-    which = nf.text(1, chain.table) + nf.text(2, chain.name)
+    which = pack_text(1, chain.table) + pack_text(2, chain.name)
     answers = nf.ask(nf.GET_RULE, nf.FAMILIES[chain.family], which)
     read = (_read_rule(data) for _, data in answers)
     return [rule for place, rule in read if place == (chain.table, chain.name)]
@@ -140,11 +140,11 @@ def _read_number(data: bytes | None, default: int = 0) -> int:
 @lru_cache(64)
 def add_table(family: str, name: str) -> Message:
     """Return the message that adds a table unless it exists."""
-    return Message(nf.NEW_TABLE, nf.FAMILIES[family], nf.text(1, name), CREATE)
+    return Message(nf.NEW_TABLE, nf.FAMILIES[family], pack_text(1, name), CREATE)
 
 
 def delete_table(family: str, name: str) -> Message:
-    return Message(nf.DELETE_TABLE, nf.FAMILIES[family], nf.text(1, name))
+    return Message(nf.DELETE_TABLE, nf.FAMILIES[family], pack_text(1, name))
 
 
 def add_chain(chain: Chain) -> Message:
@@ -159,7 +159,7 @@ def add_base_chain(
     changes.
     """
     body = _pack_names(chain, 3)
-    body += nf.nest(4, nf.be32(1, hook), attr(2, struct.pack(">i", priority))) + nf.text(7, kind)
+    body += nest(4, nf.be32(1, hook), attr(2, struct.pack(">i", priority))) + pack_text(7, kind)
     if policy is not None:
         body += nf.be32(5, policy)
     return Message(nf.NEW_CHAIN, nf.FAMILIES[chain.family], body, CREATE)
@@ -199,4 +199,4 @@ def add_rule(chain: Chain, *parts: bytes, before: int = 0) -> Message:
 
 
 def _pack_names(chain: Chain, kind: int) -> bytes:
-    return nf.text(1, chain.table) + nf.text(kind, chain.name)
+    return pack_text(1, chain.table) + pack_text(kind, chain.name)

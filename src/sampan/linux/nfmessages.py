@@ -26,6 +26,8 @@ from sampan.linux.rtmessages import (
     Request,
     attr,
     attributes,
+    nest,
+    pack_text,
     split_messages,
 )
 
@@ -42,7 +44,6 @@ GENERAL_BYTES = 4  # struct nfgenmsg
 
 _BATCH_BEGIN, _BATCH_END = 0x10, 0x11
 _BATCH = struct.pack(">BBH", 0, 0, SUBSYSTEM)
-_NESTED = 0x8000
 _SOL_NETLINK, _ADD_MEMBERSHIP = 270, 1
 _GROUP_NFTABLES = 7  # NFNLGRP_NFTABLES
 _NOTICES_BYTES = 64 << 20  # a bound, not a reservation: some hundred thousand elements at once
@@ -138,16 +139,8 @@ def _pack_body(message: Message) -> bytes:
 # --- attributes, and the parts of rules -----------------------------------------------------------
 
 
-def nest(kind: int, *parts: bytes) -> bytes:
-    return attr(kind | _NESTED, b"".join(parts))
-
-
 def be32(kind: int, value: int) -> bytes:
     return attr(kind, struct.pack(">I", value))
-
-
-def text(kind: int, value: str) -> bytes:
-    return attr(kind, value.encode() + b"\0")
 
 
 def read_text(found: dict[int, bytes], kind: int) -> str:
@@ -155,7 +148,7 @@ def read_text(found: dict[int, bytes], kind: int) -> str:
 
 
 def expression(name: str, *data: bytes) -> bytes:
-    return nest(1, text(1, name), nest(2, *data))
+    return nest(1, pack_text(1, name), nest(2, *data))
 
 
 _remembered = lru_cache(256)  # the rules of all containers have the same parts
@@ -185,7 +178,7 @@ def load_value(register: int, value: bytes) -> bytes:
 
 def decide(verdict: int, chain: str = "") -> bytes:
     """Return the expression for a verdict (NF_* or NFT_*); `chain` is the target of a jump."""
-    words = [be32(1, verdict & 0xFFFFFFFF), *([text(2, chain)] if chain else [])]
+    words = [be32(1, verdict & 0xFFFFFFFF), *([pack_text(2, chain)] if chain else [])]
     return expression("immediate", be32(1, 0), nest(2, nest(2, *words)))
 
 
@@ -205,5 +198,5 @@ def new_rule(
     `before`.
     """
     where = attr(6, struct.pack(">Q", before)) if before else b""
-    body = text(1, table) + text(2, chain) + nest(4, *parts) + where + more
+    body = pack_text(1, table) + pack_text(2, chain) + nest(4, *parts) + where + more
     return Message(NEW_RULE, family, body, CREATE | (0 if before else APPEND))

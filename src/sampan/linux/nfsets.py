@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from sampan.linux import nfmessages as nf
 from sampan.linux.nfmessages import Message
-from sampan.linux.rtmessages import CREATE, attr
+from sampan.linux.rtmessages import CREATE, attr, nest, pack_text
 
 
 class Kind(NamedTuple):
@@ -57,7 +57,7 @@ def add_element(kind: Kind, table: str, name: str, address: bytes, goto: str = "
     """Return the message that adds an address to a set, or to a verdict map with the chain
     `goto`.
     """
-    verdict = nf.nest(2, nf.be32(1, _GOTO & 0xFFFFFFFF), nf.text(2, goto)) if goto else b""
+    verdict = nest(2, nf.be32(1, _GOTO & 0xFFFFFFFF), pack_text(2, goto)) if goto else b""
     body = _pack_elements(table, name, [(address, verdict)])
     return Message(nf.NEW_ELEMENTS, kind.family, body, CREATE)
 
@@ -71,7 +71,7 @@ def look_up(name: str, *, verdict: bool = False) -> bytes:
     `verdict`.
     """
     more = [nf.be32(3, _VERDICT_REGISTER)] if verdict else []
-    return nf.expression("lookup", nf.text(1, name), nf.be32(2, 1), *more)
+    return nf.expression("lookup", pack_text(1, name), nf.be32(2, 1), *more)
 
 
 def take_turns(
@@ -91,7 +91,7 @@ def take_turns(
         body = _pack_elements(table, name, pairs[first : first + _AT_ONCE]) + nf.be32(4, number)
         made.append(Message(nf.NEW_ELEMENTS, kind.family, body, CREATE))
     turn = nf.expression("numgen", nf.be32(1, 1), nf.be32(2, len(addresses)), nf.be32(3, 0))
-    which = nf.text(1, name), nf.be32(2, 1), nf.be32(3, 1), nf.be32(4, number)
+    which = pack_text(1, name), nf.be32(2, 1), nf.be32(3, 1), nf.be32(4, number)
     return made, turn + nf.expression("lookup", *which)
 
 
@@ -120,11 +120,10 @@ def _pack_orders(*orders: int) -> bytes:
 
 def _pack_elements(table: str, name: str, pairs: Sequence[tuple[bytes, bytes]]) -> bytes:
     parts = [
-        nf.nest(1, nf.nest(1, attr(1, key)), *([nf.nest(2, data)] if data else []))
-        for key, data in pairs
+        nest(1, nest(1, attr(1, key)), *([nest(2, data)] if data else [])) for key, data in pairs
     ]
-    return _pack_names(table, name) + nf.nest(3, *parts)
+    return _pack_names(table, name) + nest(3, *parts)
 
 
 def _pack_names(table: str, name: str) -> bytes:
-    return nf.text(1, table) + nf.text(2, name)
+    return pack_text(1, table) + pack_text(2, name)

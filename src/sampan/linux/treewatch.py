@@ -19,6 +19,7 @@ from sampan.linux.inotify import (
     IN_DELETE,
     IN_MOVED_FROM,
     IN_MOVED_TO,
+    make_error,
 )
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -40,7 +41,7 @@ class TreeWatch:
         """Start watching. Raises OSError (ENOSPC: the user may have no more watches)."""
         self._fd = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         if self._fd < 0:
-            raise _make_error("inotify_init1", "")
+            raise make_error("inotify_init1")
         self._roots = tuple(roots)
         self._skip = skip
         self._folders: dict[int, Path] = {}
@@ -82,7 +83,7 @@ class TreeWatch:
     def _watch(self, folder: Path) -> None:
         number = _libc.inotify_add_watch(self._fd, os.fsencode(folder), _MASK)
         if number < 0:
-            raise _make_error("inotify_add_watch", str(folder))
+            raise make_error(str(folder))
         self._folders[number] = folder
 
     def read(self, timeout_s: float | None) -> set[Path]:
@@ -118,8 +119,3 @@ class TreeWatch:
             except FileNotFoundError:
                 return found  # it has gone again
         return found
-
-
-def _make_error(call: str, path: str) -> OSError:
-    number = ctypes.get_errno()
-    return OSError(number, os.strerror(number), path or call)

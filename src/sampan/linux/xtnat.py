@@ -13,7 +13,7 @@ from collections.abc import Sequence
 
 from sampan.lib.dataclass import dataclass
 from sampan.linux import nfmessages as nf
-from sampan.linux.rtmessages import attr
+from sampan.linux.rtmessages import attr, nest, pack_text
 
 _L4PROTO = 16  # NFT_META_L4PROTO
 _NETWORK_HEADER = 1
@@ -60,7 +60,7 @@ def _make_rule(table: str, rule: Translation) -> nf.Message:
         _pack_extension("match", rule.proto, 0, _pack_ports(rule, destination=destination)),
         nf.expression("counter"),
         _pack_extension("target", rule.target, 2 if destination else 0, _pack_range(rule)),
-        more=nf.nest(5, nf.be32(1, proto), nf.be32(2, 0)),  # the extensions check themselves by it
+        more=nest(5, nf.be32(1, proto), nf.be32(2, 0)),  # the extensions check themselves by it
     )
 
 
@@ -85,4 +85,4 @@ def _pack_range(rule: Translation) -> bytes:
 
 def _pack_extension(kind: str, name: str, revision: int, settings: bytes) -> bytes:
     padded = settings + bytes(-len(settings) % _ALIGNED)
-    return nf.expression(kind, nf.text(1, name), nf.be32(2, revision), attr(3, padded))
+    return nf.expression(kind, pack_text(1, name), nf.be32(2, revision), attr(3, padded))

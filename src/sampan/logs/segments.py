@@ -11,10 +11,8 @@ from pathlib import Path
 
 from sampan.logs.jsonfile import PIECE_BYTES, Parser, highest_number
 
-BLOCK_BYTES = 1 << 16
-_READ_BYTES = 1 << 18  # where all is wanted
+BLOCK_BYTES = 1 << 16  # of text at a time; a stalled client keeps about four times as much alive
 _HEAD_BYTES = 512
-_UNPACKED_BYTES = 1 << 18  # of compressed text at a time: a block of it may be a thousand blocks
 _GZIP_WINDOW = 31  # zlib: a gzip header is wanted
 
 
@@ -88,7 +86,7 @@ class Segment:
             yield from self._decompress()
             return
         position = self.offset
-        while block := os.pread(self._fd, _READ_BYTES, position):
+        while block := os.pread(self._fd, BLOCK_BYTES, position):
             position += len(block)
             yield block
 
@@ -100,7 +98,7 @@ class Segment:
             while block := os.pread(self._fd, BLOCK_BYTES, position):
                 position += len(block)
                 while block:
-                    yield unpacker.decompress(block, _UNPACKED_BYTES)
+                    yield unpacker.decompress(block, BLOCK_BYTES)
                     block = unpacker.unconsumed_tail
             yield unpacker.flush()
         except zlib.error:

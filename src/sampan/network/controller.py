@@ -38,7 +38,7 @@ from sampan.network.model import (
     PortRequest,
     PublishedPort,
 )
-from sampan.network.names import dns_sockets
+from sampan.network.names import dns_rules
 from sampan.network.names.table import HOST_NAMES, NameTable, View
 from sampan.network.networks import NetworkTable
 from sampan.network.overlay.attacher import NoPlace
@@ -148,7 +148,7 @@ class Controller:
         self, container_id: str, *, visible: bool, restored: bool
     ) -> tuple[socket.socket, socket.socket]:
         path = self._sandboxes[container_id].path
-        return dns_sockets.open_name_server(path, visible=visible, restored=restored)
+        return dns_rules.open_name_server(path, visible=visible, restored=restored)
 
     def sandbox_path(self, container_id: str) -> Path:
         return self._settings.netns_root / container_id

@@ -11,11 +11,11 @@ from sampan.lib.gotime import now_ns
 from sampan.linux.netlink import Netlink
 from sampan.linux.nftwin import NftTwin
 from sampan.linux.nfwatch import RulesetWatch
-from sampan.network.addresses import Addresses
 from sampan.network.bridge.attachments import Attachments
 from sampan.network.bridge.outlets import Outlets
 from sampan.network.bridge.provision import Provisioner
 from sampan.network.controller import Controller
+from sampan.network.ipam import Addresses
 from sampan.network.model import NetworkSettings
 from sampan.network.names.table import NameTable
 from sampan.network.networks import NetworkTable
@@ -23,8 +23,7 @@ from sampan.network.overlay.mesh import Mesh
 from sampan.network.overlay.overlays import Overlays
 from sampan.network.overlay.return_ways import ReturnWays
 from sampan.network.overlay.vips import VirtualAddresses
-from sampan.network.ports.firewall import Firewall
-from sampan.network.ports.linking import Linking
+from sampan.network.ports.firewall import Firewall, Linking
 from sampan.network.ports.no_firewall import NoFirewall
 from sampan.network.ports.publisher import Publisher
 from sampan.network.ports.rule_repairs import Call, RuleRepairs

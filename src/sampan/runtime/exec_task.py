@@ -1,8 +1,19 @@
-"""One more process in a running container, seen from the daemon, and how its monitor is asked."""
+"""One more process in a running container, seen from the daemon, and how its monitor is asked.
+
+crun 1.8.1 (Debian 12) gives an exec's terminal to the user of the container's own process, which it
+reads from its copy of the configuration. So an exec as another user gets its own state folder:
+
+    <task's state folder>/owner-<uid>/<container>/config.json    with the uid changed
+    <task's state folder>/owner-<uid>/<container>/...            links to crun's other files
+
+The links are needed: without its files, crun would run the exec without a seccomp filter.
+"""
 
 import asyncio
 import json
+import os
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any
 
 from sampan.lib.dataclass import dataclass
@@ -53,3 +64,25 @@ def make_request(spec: ExecSpec) -> dict[str, Any]:
         "rows": rows,
         "columns": columns,
     }
+
+
+def make_root(state_dir: Path, crun_state: Path, uid: int) -> Path:
+    """Return crun's `--root` for an exec as `uid`, creating that folder the first time. Blocks."""
+    root = state_dir / f"owner-{uid}"
+    folder = root / crun_state.name
+    if folder.exists():
+        return root
+    config = json.loads((crun_state / "config.json").read_bytes())
+    config["process"]["user"]["uid"] = uid
+    making = state_dir / f".owner-{uid}-{os.urandom(4).hex()}"
+    (making / crun_state.name).mkdir(parents=True, mode=0o700)
+    (making / crun_state.name / "config.json").write_text(json.dumps(config))
+    for file in crun_state.iterdir():
+        if file.name != "config.json":
+            (making / crun_state.name / file.name).symlink_to(file)
+    try:
+        making.rename(root)
+    except OSError:  # another exec was quicker; what is left goes with the state folder
+        if not folder.exists():
+            raise
+    return root

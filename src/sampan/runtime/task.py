@@ -11,9 +11,11 @@ import asyncio
 import contextlib
 import json
 import logging
+import os
 import shutil
 import signal
 import subprocess
+import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -23,10 +25,10 @@ from sampan.lib.log import fields
 from sampan.lib.spans import note, span
 from sampan.lib.workers import Workers
 from sampan.linux.pidfd import PidFd
-from sampan.runtime.exec_task import ExecTask, make_request
-from sampan.runtime.exit_records import KILLED, read_exit, write_exit
+from sampan.runtime.exec_task import ExecTask, make_request, make_root
 from sampan.runtime.launch_errors import launch_failed
-from sampan.runtime.monitor.client import connect, request_line
+from sampan.runtime.monitor import exitfile
+from sampan.runtime.monitor.client import connect, end_monitor, request_line
 from sampan.runtime.monitor.control import (
     ControlConnection,
     MonitorGone,
@@ -35,9 +37,7 @@ from sampan.runtime.monitor.control import (
 )
 from sampan.runtime.runtimes import RuntimeProgram
 from sampan.runtime.streams import TaskStream
-from sampan.runtime.stuck import end_monitor
 from sampan.runtime.task_spec import ExecSpec, ExitStatus, TaskSpec
-from sampan.runtime.terminal_owner import make_root
 from sampan.runtime.warmth import GroupWarmth
 
 READY_S = 15.0
@@ -46,6 +46,7 @@ GRACE_S = 10.0  # for a silent monitor to tell of the end that its container has
 RECONNECT_S = 0.2
 
 log = logging.getLogger(__name__)
+KILLED = 128 + signal.SIGKILL
 
 
 def _ignore() -> None:
@@ -389,3 +390,24 @@ class Task:
 def _resolve(future: "asyncio.Future[Any]", value: object) -> None:
     if not future.done():
         future.set_result(value)
+
+
+def read_exit(spec: TaskSpec) -> ExitStatus | None:
+    """Return the durable record of the task's end, if there is one."""
+    try:
+        record = json.loads((spec.state_dir / exitfile.NAME).read_bytes())
+    except FileNotFoundError:
+        return None
+    return ExitStatus(record["code"], record["exited_ns"], record["oom_killed"])
+
+
+def write_exit(spec: TaskSpec, code: int) -> ExitStatus:
+    """Record an end in the monitor's place; an earlier record wins."""
+    folder = os.open(spec.state_dir, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        exitfile.write(folder, code, time.time_ns(), oom_killed=False)
+    finally:
+        os.close(folder)
+    recorded = read_exit(spec)
+    assert recorded is not None
+    return recorded

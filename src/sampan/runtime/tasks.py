@@ -27,17 +27,15 @@ from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout, own_procs_file
 from sampan.linux.pidfd import start_tick
 from sampan.runtime.exec_task import ExecTask
-from sampan.runtime.exit_records import KILLED, read_exit, write_exit
 from sampan.runtime.log_sender import LogSenderProcess
 from sampan.runtime.monitor import files, runningfile
-from sampan.runtime.monitor.client import Zygote, connect
+from sampan.runtime.monitor.client import Zygote, connect, end_monitor
 from sampan.runtime.monitor.control import MonitorGone
 from sampan.runtime.runtimes import RuntimeProgram
 from sampan.runtime.sealed import SealedPrograms
 from sampan.runtime.seccomp import SeccompPrograms
 from sampan.runtime.streams import TaskStream
-from sampan.runtime.stuck import end_monitor
-from sampan.runtime.task import Task
+from sampan.runtime.task import KILLED, Task, read_exit, write_exit
 from sampan.runtime.task_spec import (
     ExecSpec,
     ExitStatus,

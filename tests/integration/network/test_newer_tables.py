@@ -9,7 +9,7 @@ from integration.network.test_resolver import A, B, ask, member, parse
 from integration.network.test_service import published
 from sampan.linux import namespaces, nfchains
 from sampan.linux import nfmessages as nf
-from sampan.linux.rtmessages import CREATE, attr
+from sampan.linux.rtmessages import CREATE, attr, pack_text
 from sampan.network.model import EndpointRequest, NetworkSpec, PortRequest
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -23,7 +23,7 @@ def add_unreadable_set():
     """As nft 1.1 notes down `type ipv4_addr`: by an expression (4) that 1.0 can't take apart."""
     notes = note(0, struct.pack("=I", 2))
     notes += note(3, note(0, struct.pack("=I", 4)) + note(1, b""))
-    words = nf.text(1, "foreign") + nf.text(2, "newer") + nf.be32(4, 7) + nf.be32(5, 4)
+    words = pack_text(1, "foreign") + pack_text(2, "newer") + nf.be32(4, 7) + nf.be32(5, 4)
     words += nf.be32(10, 1) + attr(13, notes)
     made = nf.Message(nf.NEW_SET, nf.FAMILIES["ip"], words, CREATE)
     nf.commit([nfchains.add_table("ip", "foreign"), made])

@@ -4,9 +4,9 @@ import pytest
 
 from sampan.errors import NotFound
 from sampan.lib.dataclass import replace
-from sampan.network.addresses import Addresses
 from sampan.network.ipam import (
     REST_S,
+    Addresses,
     AddressInUse,
     AddressPool,
     PoolExhausted,

@@ -18,12 +18,11 @@ from sampan.lib.log import fields
 from sampan.linux import rtmessages
 from sampan.linux.netlink import Netlink
 from sampan.network import endpoints
-from sampan.network.addresses import Addresses
 from sampan.network.bridge import device as bridge
 from sampan.network.bridge import sandbox
 from sampan.network.bridge.interface_settings import settings_of, switch_ipv6_off
 from sampan.network.bridge.provision import Provisioner
-from sampan.network.ipam import AddressInUse
+from sampan.network.ipam import Addresses, AddressInUse
 from sampan.network.model import (
     BRIDGE,
     DEFAULT_GATEWAY_AUX,

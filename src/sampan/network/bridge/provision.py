@@ -19,11 +19,10 @@ from sampan.lib.log import fields
 from sampan.linux.netlink import Netlink
 from sampan.linux.rtmessages import NetlinkError
 from sampan.linux.sysctl import sysctl_folder
-from sampan.network.addresses import Addresses
 from sampan.network.bridge import device as bridge
 from sampan.network.bridge import parents
 from sampan.network.bridge.default_bridge import holds_range, settle
-from sampan.network.ipam import Net, choose_subnet, overlapping
+from sampan.network.ipam import Addresses, Net, choose_subnet, overlapping
 from sampan.network.model import (
     BRIDGE,
     HOST,

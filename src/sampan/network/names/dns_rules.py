@@ -1,20 +1,25 @@
-"""The rules in a sandbox that lead 127.0.0.11:53 to its name server's ports.
+"""The sockets of a sandbox's name server, and the rules that lead 127.0.0.11:53 to them.
 
-They are in a table of our own, which a container that flushes iptables leaves alone. One that may
+The rules are in our own table, which flushing iptables leaves alone. A container that may
 change rules gets the same ones as dockerd makes besides, where iptables-save shows them: the start
 scripts of Kubernetes nodes in containers (kind, k3d) take those and rewrite them, so that pods can
 ask, too.
 
 By plain netlink: a container may have tables that our libnftables can't read. Functions of the
 networking thread, in the sandbox's namespace.
+
+The server's sockets have high ports, so that a container can bind port 53 itself. A container may
+have rewritten the rules, so after a restart of the daemon the sockets get their former ports.
 """
 
+import errno
 import logging
 import socket
 import struct
+from pathlib import Path
 
 from sampan.lib.log import fields
-from sampan.linux import nfchains
+from sampan.linux import namespaces, nfchains
 from sampan.linux import nfmessages as nf
 from sampan.linux.nfchains import Chain
 from sampan.linux.xtnat import Translation, add_translations
@@ -117,3 +122,47 @@ def show(ports: Ports) -> None:
         add_translations(_SHOWN, rules)
     except OSError as error:
         log.info(fields("dns.rules_not_shown", reason=error))
+
+
+def open_name_server(
+    path: Path, *, visible: bool = False, restored: bool = False
+) -> tuple[socket.socket, socket.socket]:
+    """Return a UDP and a TCP socket that get the sandbox's packets to 127.0.0.11:53, and write the
+    rules for that.
+
+    `visible`: iptables-save is to show it. `restored`: an earlier daemon may have done all this.
+    """
+    opened: list[socket.socket] = []
+    try:
+        with namespaces.entered_path(path):
+            before = find_ports() if restored else None
+            opened += _bind(before)
+            udp, tcp = (channel.getsockname()[1] for channel in opened)
+            if (udp, tcp) != before:
+                lead_to((udp, tcp))
+            if visible and before is None:
+                show((udp, tcp))
+    except BaseException:
+        for channel in opened:
+            channel.close()
+        raise
+    return opened[0], opened[1]
+
+
+def _bind(before: Ports | None) -> list[socket.socket]:
+    """Bind a UDP and a TCP socket at 127.0.0.11, to the ports `before` if these are still free."""
+    opened: list[socket.socket] = []
+    try:
+        for number, kind in enumerate((socket.SOCK_DGRAM, socket.SOCK_STREAM)):
+            flags = kind | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
+            opened.append(socket.socket(socket.AF_INET, flags))
+            if kind == socket.SOCK_STREAM:
+                opened[-1].setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            opened[-1].bind((EMBEDDED_DNS, before[number] if before else 0))
+    except OSError as error:
+        for channel in opened:
+            channel.close()
+        if before is None or error.errno != errno.EADDRINUSE:
+            raise
+        return _bind(None)
+    return opened

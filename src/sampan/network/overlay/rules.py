@@ -4,7 +4,7 @@
       ports       proto dport : dnat to the next backend's port
       leave       masqueraded as this node's address in the ingress network, or answers of tasks
                   on other nodes would go astray; but for ports that keep their clients' addresses,
-                  whose tasks know the way back (return_rules). Clients on this node itself have
+                  whose tasks know the way back (return_ways). Clients on this node itself have
                   addresses that mean something here only.
       fit         TCP is told of the smaller packets of the ingress network, as containers of such
                   ports go by another way

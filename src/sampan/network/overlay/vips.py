@@ -8,10 +8,14 @@ service that lost a backend are forgotten: they would talk to nobody as long as 
 When hundreds of tasks come up in a network, each sandbox in it would be written for each of them.
 So after many were written there is a rest, in which backends may be added but not lost: those that
 come are written together after it (`catch_up`).
+
+`Channels` keeps a netfilter socket into each sandbox open, since closing one costs several times
+what a change does. An open socket keeps its namespace alive, so it is closed before the sandbox.
 """
 
 import hashlib
 import logging
+import socket
 import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -23,7 +27,7 @@ from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux import namespaces
 from sampan.linux.conntrack import forget_udp_address
-from sampan.network.overlay.channels import Channels
+from sampan.linux.nfmessages import Message, commit, open_channel
 from sampan.network.overlay.model import OverlayService
 from sampan.network.overlay.vip_rules import changes, removal, whole_table
 
@@ -33,6 +37,37 @@ WRITERS = 8
 FEW = 16  # sandboxes that are written at once, whatever comes
 REST = 9  # times as long as many took there is a rest after them ...
 LONGEST_REST_S = 2.0  # ... at most
+_BUFFER_BYTES = 1 << 20  # a bound, not a reservation
+
+
+class Channels:
+    def __init__(self) -> None:
+        self._open: dict[str, socket.socket] = {}  # by container
+
+    def commit(self, container_id: str, path: Path, changes: list[Message]) -> None:
+        """Apply the changes as one transaction in the container's sandbox. Raises OSError."""
+        if not changes:
+            return
+        channel = self._open.pop(container_id, None)
+        if channel is None:
+            with namespaces.entered_path(path):
+                channel = open_channel(_BUFFER_BYTES)
+        try:
+            commit(changes, channel)
+        except BaseException:  # answers may still come: the next one begins anew
+            channel.close()
+            raise
+        self._open[container_id] = channel
+
+    def close(self, container_id: str) -> None:
+        """Close the container's socket, if one is open."""
+        channel = self._open.pop(container_id, None)
+        if channel is not None:
+            channel.close()
+
+    def close_all(self) -> None:
+        for container_id in list(self._open):
+            self.close(container_id)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,9 @@ daemon is told to leave IPv6's rules alone (`six`).
 
 Other people's forward chains are opened for our bridges by `foreign_chains` (nftables),
 `legacy_chains` (the kernel's older filter) and `firewalld`.
+
+`Linking` opens ports between linked containers on a bridge with `icc` off, only while both run: a
+released address must not pass its permissions on to a stranger.
 """
 
 import logging
@@ -294,3 +297,24 @@ class Firewall:
         parts += [direct_element(self._table, "add", target) for target in direct]
         links = [link for link in self._links if (":" in link.source_ip) == six]
         return parts + [link_element(self._table, "add", link) for link in links]
+
+
+class Linking:
+    def __init__(self, firewall: Firewall) -> None:
+        self._firewall = firewall
+        self._rules: dict[tuple[str, str], frozenset[LinkRule]] = {}  # by both containers' ids
+
+    def allow(self, source: str, target: str, rules: Iterable[LinkRule]) -> None:
+        """Replace the rules that let the container `source` reach `target`."""
+        self._forget([(source, target)])
+        self._rules[source, target] = frozenset(rules)
+        self._firewall.allow_links(self._rules[source, target])
+
+    def forget(self, container_id: str) -> None:
+        """Remove all rules from and to the container."""
+        self._forget([pair for pair in self._rules if container_id in pair])
+
+    def _forget(self, pairs: Iterable[tuple[str, str]]) -> None:
+        gone = [rule for pair in pairs for rule in self._rules.pop(pair, ())]
+        if gone:
+            self._firewall.forget_links(gone)

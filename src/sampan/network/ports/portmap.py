@@ -12,20 +12,22 @@ back isn't handed out at once. Owned by the networking thread (sockets belong to
 """
 
 import errno
+import os
 import socket
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
 from itertools import chain
+from pathlib import Path
 
 from sampan.errors import Internal
 from sampan.lib.dataclass import dataclass
 from sampan.linux.sysctl import read_sysctl
 from sampan.network.model import PortRequest
-from sampan.network.ports.listeners import find_listener
 from sampan.network.ports.ruleset import ANY_ADDRESSES
 
 _KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 _TAKEN = frozenset({errno.EADDRINUSE})
+_LISTEN, _BOUND = "0A", "07"  # TCP_LISTEN; an unconnected UDP socket shows TCP_CLOSE
 
 
 def spell(host_ip: str) -> str:
@@ -169,3 +171,41 @@ def _bind(kind: socket.SocketKind, host_ip: str, port: int) -> socket.socket:
         holder.close()
         raise
     return holder
+
+
+def find_listener(proto: str, port: int) -> str:
+    """Return the program that holds a port as "name (pid 123)", or "" if it isn't found."""
+    inodes = _find_inodes(proto, port)
+    if not inodes:
+        return ""
+    for entry in Path("/proc").iterdir():
+        if entry.name.isdecimal() and _has_socket(entry, inodes):
+            with suppress(OSError):
+                return f"{(entry / 'comm').read_text().strip()} (pid {entry.name})"
+    return ""
+
+
+def _find_inodes(proto: str, port: int) -> set[str]:
+    """Return the inodes of the sockets that listen on the port, or are bound to it."""
+    state = _LISTEN if proto == "tcp" else _BOUND
+    found = set()
+    for table in (f"/proc/net/{proto}", f"/proc/net/{proto}6"):
+        with suppress(OSError):
+            for line in Path(table).read_text().splitlines()[1:]:
+                fields = line.split()
+                if fields[3] == state and int(fields[1].rpartition(":")[2], 16) == port:
+                    found.add(fields[9])
+    return found
+
+
+def _has_socket(process: Path, inodes: set[str]) -> bool:
+    try:
+        descriptors = os.listdir(process / "fd")  # noqa: PTH208 - names are enough
+    except OSError:
+        return False
+    for descriptor in descriptors:
+        with suppress(OSError):
+            target = os.readlink(process / "fd" / descriptor)  # noqa: PTH115 - a magic link
+            if target.startswith("socket:[") and target[8:-1] in inodes:
+                return True
+    return False

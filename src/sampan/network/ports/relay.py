@@ -6,16 +6,20 @@ told who asks (`proxy_protocol`). The sockets are the ones that hold the
 port; packets that rules translate never reach them. A relay belongs to the event loop and costs
 nothing until somebody comes. It ends with the daemon and begins again with the next one; the rules
 don't need it.
+
+The PROXY protocol (haproxy.org, proxy-protocol.txt) names the client to the program behind a relay,
+once, before the client's bytes: version 1 in a line of text, version 2 in a binary header.
 """
 
 import asyncio
 import errno
 import logging
 import socket
+import struct
 from collections.abc import Callable
+from ipaddress import ip_address
 
 from sampan.lib.log import fields
-from sampan.network.ports.proxy_protocol import render_header
 from sampan.network.slots import SocketSlots
 
 log = logging.getLogger(__name__)
@@ -23,6 +27,9 @@ log = logging.getLogger(__name__)
 CONNECT_S = 10.0
 RETRY_S = 1.0
 REFUSED_S = 5.0  # a container that has just started may not listen yet: clients wait so long
+_SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
+_VERSION_AND_COMMAND = 0x21  # 2, PROXY
+_STREAM = {4: 0x11, 6: 0x21}  # TCP over IPv4, IPv6
 
 
 class Relay:
@@ -161,3 +168,18 @@ class End(asyncio.Protocol):
     def abort(self) -> None:
         if self.transport:
             self.transport.abort()
+
+
+def render_header(version: int, client: socket.socket) -> bytes:
+    """Return the PROXY protocol's header, of version 1 or 2, for an accepted connection."""
+    (source, source_port), (target, target_port) = (
+        client.getpeername()[:2],
+        client.getsockname()[:2],
+    )
+    one, other = (ip_address(text.partition("%")[0]) for text in (source, target))
+    if version == 1:
+        kind = f"TCP{one.version}"
+        return f"PROXY {kind} {one} {other} {source_port} {target_port}\r\n".encode()
+    body = one.packed + other.packed + struct.pack(">HH", source_port, target_port)
+    head = struct.pack(">BBH", _VERSION_AND_COMMAND, _STREAM[one.version], len(body))
+    return _SIGNATURE + head + body

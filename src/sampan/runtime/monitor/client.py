@@ -3,6 +3,9 @@
 `Zygote` keeps the small process that forks monitors and starts a new one when it has died.
 `connect` opens connections to a monitor whatever the length of the state folder's path; what is
 said on them is in control.py and, for raw streams, `request_line`.
+
+`end_monitor` kills a monitor that hangs, perhaps with its OCI runtime on a dead disk. Left alone, it
+might wake up and start or remove a container that has another monitor by then.
 """
 
 import asyncio
@@ -10,12 +13,15 @@ import fcntl
 import json
 import logging
 import os
+import signal
 import socket
+import struct
 import subprocess
 import sys
 import termios
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +34,7 @@ from sampan.runtime.monitor.control import RUNTIME_S, MonitorGone, MonitorSilent
 STUCK_S = 10.0  # a zygote that leaves a request unread for so long is replaced
 
 log = logging.getLogger(__name__)
+_CREDENTIALS = struct.Struct("3i")  # struct ucred: pid, uid, gid
 
 
 class Zygote:
@@ -193,3 +200,33 @@ async def _await_readable(loop: asyncio.AbstractEventLoop, sock: socket.socket) 
         await ready
     finally:
         loop.remove_reader(sock.fileno())
+
+
+async def end_monitor(state_dir: Path) -> None:
+    """Kill the monitor of `state_dir` and all its descendants, if there is one."""
+    try:
+        sock = await connect(state_dir)
+    except MonitorGone:
+        return
+    with sock:  # who listens is who called listen(2)
+        raw = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    pid = _CREDENTIALS.unpack(raw)[0]
+    if _is_working_in(pid, state_dir):
+        for one in [pid, *_list_descendants(pid)]:
+            with suppress(ProcessLookupError):
+                os.kill(one, signal.SIGKILL)
+
+
+def _is_working_in(pid: int, state_dir: Path) -> bool:
+    try:
+        return Path(f"/proc/{pid}/cwd").samefile(state_dir)
+    except OSError:
+        return False
+
+
+def _list_descendants(pid: int) -> list[int]:
+    try:
+        children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    except OSError:
+        return []
+    return [one for child in map(int, children) for one in (child, *_list_descendants(child))]

@@ -277,7 +277,7 @@ class Monitor:
 
     def _end(self, code: int, exited_ns: int) -> None:
         self._state = "draining"
-        self.loop.guard(self._oom.look)
+        self.loop.guard(self._oom.check)
         self._exit = {
             "code": code,
             "exited_ns": exited_ns,

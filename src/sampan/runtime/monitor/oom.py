@@ -47,7 +47,7 @@ class OomWatch:
         except OSError:
             self.end()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Check for an OOM event now, without waiting for the loop's next round."""
         if self._fds and self._path.endswith(_V1_NAME):
             self._on_signal()

@@ -5,7 +5,7 @@ import pytest
 from sampan.network.names.table import NameTable, View
 from sampan.network.overlay.model import MeshPort, OverlayName, OverlayService, OverlayState
 from sampan.network.overlay.names import meanings
-from sampan.network.overlay.return_rules import mark_of, return_text
+from sampan.network.overlay.return_ways import mark_of, return_text
 from sampan.network.overlay.rules import Surroundings, mesh_text
 
 WEB = OverlayService("web", ("www",), "10.0.1.2", ("10.0.1.3", "10.0.1.4"))

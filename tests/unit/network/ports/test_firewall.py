@@ -1,4 +1,4 @@
-from sampan.network.ports.linking import Linking
+from sampan.network.ports.firewall import Linking
 from sampan.network.ports.ruleset import LinkRule
 
 ONE = LinkRule("tcp", "172.17.0.2", "172.17.0.3", 80)

@@ -1,6 +1,6 @@
 import json
 
-from sampan.runtime.terminal_owner import make_root
+from sampan.runtime.exec_task import make_root
 
 
 def test_only_the_user_differs_from_what_crun_knows(tmp_path):
