@@ -12,7 +12,7 @@ from sampan.linux import libc
 _NOBODY_NEW = 2**32 - 1  # no user: the call changes nothing, and says who it is
 
 
-def current_owner() -> tuple[int, int]:
+def get_current_owner() -> tuple[int, int]:
     """Return the uid and gid that the calling thread's new files get."""
     return libc.setfsuid(_NOBODY_NEW), libc.setfsgid(_NOBODY_NEW)
 

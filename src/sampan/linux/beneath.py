@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from sampan.linux import libc
-from sampan.linux.acting import current_owner
+from sampan.linux.acting import get_current_owner
 
 _LINK_LIMIT = 40  # as the kernel's MAXSYMLINKS
 
@@ -113,7 +113,7 @@ def make_dirs_beneath(
             current = child
             if made:
                 os.fchmod(current, mode)
-                os.fchown(current, *(owner or current_owner()))
+                os.fchown(current, *(owner or get_current_owner()))
     finally:
         os.close(current)
     return found

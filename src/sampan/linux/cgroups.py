@@ -174,7 +174,7 @@ class CgroupLayout:
 
     def update(self, group: str, limits: Limits) -> None:
         """Change limits of a living group."""
-        as_settings = v2_settings if self.version is Version.V2 else v1_settings
+        as_settings = v2_settings if self.version is Version.V2 else render_v1_settings
         settings = as_settings(limits)
         if "io.weight" in settings and self._find_setting(group, "io.bfq.weight"):
             del settings["io.weight"]  # the scheduler that counts, with a range of its own
@@ -223,7 +223,7 @@ def _write(setting: Path, value: str) -> None:
         raise Internal(f"writing {value} to {setting.name}: {why}") from error
 
 
-def v1_settings(limits: Limits) -> dict[str, str]:
+def render_v1_settings(limits: Limits) -> dict[str, str]:
     """Return the limits as texts by version 1's file names, in the order of writing."""
     pairs = {
         "memory.limit_in_bytes": limits.memory_bytes,
@@ -256,7 +256,7 @@ def v2_settings(limits: Limits) -> dict[str, str]:
     limit("memory.swap.max", swap)
     limit("memory.low", limits.memory_reservation_bytes)
     if limits.cpu_shares:
-        settings["cpu.weight"] = str(shares_to_weight(limits.cpu_shares))
+        settings["cpu.weight"] = str(convert_cpu_shares(limits.cpu_shares))
     if limits.cpu_quota_us is not None or limits.cpu_period_us is not None:
         quota = limits.cpu_quota_us or -1
         text = "max" if quota < 0 else str(quota)
@@ -267,11 +267,11 @@ def v2_settings(limits: Limits) -> dict[str, str]:
         settings["cpuset.mems"] = limits.cpuset_mems
     limit("pids.max", limits.pids)
     if limits.blkio_weight:
-        settings["io.weight"] = str(blkio_to_io_weight(limits.blkio_weight))
+        settings["io.weight"] = str(convert_blkio_weight(limits.blkio_weight))
     return settings
 
 
-def shares_to_weight(shares: int) -> int:
+def convert_cpu_shares(shares: int) -> int:
     """Convert cpu.shares (2..262144) to cpu.weight (1..10000), so that the defaults 1024 and 100
     meet.
 
@@ -285,12 +285,12 @@ def shares_to_weight(shares: int) -> int:
     return math.ceil(10 ** ((exponent**2 + 125 * exponent) / 612 - 7 / 34))
 
 
-def blkio_to_io_weight(weight: int) -> int:
+def convert_blkio_weight(weight: int) -> int:
     """Convert a weight of 10..1000 to 1..10000, as the OCI runtimes do."""
     return 1 + (weight - 10) * 9999 // 990
 
 
-def own_procs_file(layout: CgroupLayout) -> Path | None:
+def find_own_procs_file(layout: CgroupLayout) -> Path | None:
     """Return `cgroup.procs` of a group that this process is in; None if none is visible."""
     for row in Path("/proc/self/cgroup").read_text().splitlines():
         _, names, group = row.split(":", 2)

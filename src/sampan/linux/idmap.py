@@ -56,7 +56,7 @@ def read(pid: int, proc: Path = Path("/proc")) -> IdMap | None:
     return IdMap(uids, gids)
 
 
-def lines(ranges: Iterable[IdRange]) -> str:
+def format_ranges(ranges: Iterable[IdRange]) -> str:
     """Format ranges as the lines of /proc/<pid>/uid_map."""
     return "".join(f"{one.inside} {one.outside} {one.count}\n" for one in ranges)
 

@@ -4,8 +4,8 @@ A namespace is named by the path of its mount. The mount is made in the caller's
 an OCI runtime can open it, and it survives the daemon. Removing the mount drops the namespace as
 soon as nobody else holds it; the kernel then takes its interfaces away in the background.
 
-`entered` moves the *calling thread* and back again; whatever it opens inside (sockets, /proc/sys)
-belongs to that namespace for good. Don't await inside it.
+`enter_netns` moves the *calling thread* and back again; whatever it opens inside (sockets,
+/proc/sys) belongs to that namespace for good. Don't await inside it.
 """
 
 import errno
@@ -45,7 +45,7 @@ def _return_home() -> Iterator[None]:
 
 
 @contextmanager
-def entered(netns: int) -> Iterator[None]:
+def enter_netns(netns: int) -> Iterator[None]:
     """Run the block with the calling thread in the network namespace behind the descriptor."""
     with _return_home():
         libc.setns(netns, libc.CLONE_NEWNET)
@@ -53,7 +53,7 @@ def entered(netns: int) -> Iterator[None]:
 
 
 @contextmanager
-def entered_new() -> Iterator[None]:
+def enter_new_netns() -> Iterator[None]:
     """Run the block in a new, empty network namespace, which lives as long as sockets opened
     there.
     """
@@ -66,7 +66,7 @@ def entered_new() -> Iterator[None]:
 def entered_path(path: Path) -> Iterator[None]:
     netns = open_netns(path)
     try:
-        with entered(netns):
+        with enter_netns(netns):
             yield
     finally:
         os.close(netns)

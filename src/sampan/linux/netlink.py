@@ -96,18 +96,18 @@ class Netlink:
         self._sequence += 1
         return ask_channel(self._socket, request, self._sequence)
 
-    def links(self, master: int = 0) -> list[rtmessages.Link]:
+    def links(self, master: int = 0) -> list[rtmessages.NetlinkLink]:
         """Return all links, or the ports of the bridge with the index `master`."""
         return [rtmessages.parse_link(body) for body in self.ask(rtmessages.get_links(master))]
 
-    def find_link(self, name: str) -> rtmessages.Link | None:
+    def find_link(self, name: str) -> rtmessages.NetlinkLink | None:
         return self._find(rtmessages.get_link(name))
 
-    def find_link_at(self, index: int) -> rtmessages.Link | None:
+    def find_link_at(self, index: int) -> rtmessages.NetlinkLink | None:
         """Return the link with this index; None if there is none."""
         return self._find(rtmessages.get_link_at(index)) if index else None
 
-    def _find(self, request: Request) -> rtmessages.Link | None:
+    def _find(self, request: Request) -> rtmessages.NetlinkLink | None:
         try:
             return rtmessages.parse_link(self.ask(request)[0])
         except NetlinkError as error:
@@ -115,7 +115,7 @@ class Netlink:
                 return None
             raise
 
-    def get_link(self, name: str) -> rtmessages.Link:
+    def get_link(self, name: str) -> rtmessages.NetlinkLink:
         found = self.find_link(name)
         if found is None:
             raise NetlinkError(errno.ENODEV, f"no network interface {name}")
@@ -144,7 +144,7 @@ class Netlink:
             with suppress(OSError):
                 self._socket.setsockopt(_SOL_NETLINK, _GET_STRICT_CHK, 0)
 
-    def routes(self, version: int = 4) -> list[rtroutes.Route]:
+    def routes(self, version: int = 4) -> list[rtroutes.KernelRoute]:
         """Return the unicast routes of the main table; the default one has prefix length 0."""
         parsed = map(rtroutes.parse_route, self.ask(rtroutes.get_routes(version)))
         return [route for route in parsed if route]

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from sampan.lib.dataclass import dataclass
 from sampan.linux import nfmessages as nf
-from sampan.linux.nfmessages import Message
+from sampan.linux.nfmessages import NftMessage
 from sampan.linux.rtmessages import CREATE, attr, attributes, nest, pack_text
 
 PREROUTING, FORWARD, OUTPUT, POSTROUTING = 0, 2, 3, 4  # NF_INET_*
@@ -37,7 +37,7 @@ class Chain(NamedTuple):
         return " ".join(self)
 
 
-class Hook(NamedTuple):
+class ChainHook(NamedTuple):
     """The netfilter hook that calls a base chain; `drops` means that its policy is drop."""
 
     number: int
@@ -45,7 +45,7 @@ class Hook(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class NftRule:
     handle: int
     parts: Parts
     comment: str = ""
@@ -61,18 +61,20 @@ def list_tables() -> set[tuple[str, str]]:
     }
 
 
-def list_chains() -> dict[Chain, Hook | None]:
+def list_chains() -> dict[Chain, ChainHook | None]:
     found = {}
     for family, data in nf.ask(nf.GET_CHAIN):
         entry = dict(attributes(data))
         chain = Chain(_NAMES.get(family, ""), nf.read_text(entry, 1), nf.read_text(entry, 3))
         hook = dict(attributes(entry[4])) if 4 in entry else None
         policy = _read_number(entry.get(5), ACCEPT)
-        found[chain] = None if hook is None else Hook(_read_number(hook.get(1)), policy == DROP)
+        found[chain] = (
+            None if hook is None else ChainHook(_read_number(hook.get(1)), policy == DROP)
+        )
     return found
 
 
-def list_rules(chain: Chain) -> list[Rule]:
+def list_rules(chain: Chain) -> list[NftRule]:
     """Return the chain's rules in order; none if the chain doesn't exist."""
     which = pack_text(1, chain.table) + pack_text(2, chain.name)
     answers = nf.ask(nf.GET_RULE, nf.FAMILIES[chain.family], which)
@@ -81,12 +83,12 @@ def list_rules(chain: Chain) -> list[Rule]:
 
 
 @lru_cache(4096)  # hundreds of bridges have rules of ours: each change of one reads them all
-def _read_rule(data: bytes) -> tuple[tuple[str, str], Rule]:
+def _read_rule(data: bytes) -> tuple[tuple[str, str], NftRule]:
     """Parse a rule's message into (table, chain) and the rule."""
     entry = dict(attributes(data))
     parts = tuple(nf.read_expressions(entry.get(4, b"")))
     (handle,) = struct.unpack(">Q", entry[3])
-    rule = Rule(handle, parts, _read_comment(entry.get(7, b"")), _read_interface(parts))
+    rule = NftRule(handle, parts, _read_comment(entry.get(7, b"")), _read_interface(parts))
     return (nf.read_text(entry, 1), nf.read_text(entry, 2)), rule
 
 
@@ -113,7 +115,7 @@ def read_value(data: Mapping[int, bytes]) -> bytes:
     return dict(attributes(data.get(2, b""))).get(1, b"")
 
 
-def names_target(part: tuple[str, Mapping[int, bytes]], target: str) -> bool:
+def is_target(part: tuple[str, Mapping[int, bytes]], target: str) -> bool:
     """Return whether the expression is the iptables target of this name."""
     name, data = part
     return name == "target" and nf.read_text(dict(data), 1) == target
@@ -138,23 +140,23 @@ def _read_number(data: bytes | None, default: int = 0) -> int:
 
 
 @lru_cache(64)
-def add_table(family: str, name: str) -> Message:
+def add_table(family: str, name: str) -> NftMessage:
     """Return the message that adds a table unless it exists."""
-    return Message(nf.NEW_TABLE, nf.FAMILIES[family], pack_text(1, name), CREATE)
+    return NftMessage(nf.NEW_TABLE, nf.FAMILIES[family], pack_text(1, name), CREATE)
 
 
-def delete_table(family: str, name: str) -> Message:
-    return Message(nf.DELETE_TABLE, nf.FAMILIES[family], pack_text(1, name))
+def delete_table(family: str, name: str) -> NftMessage:
+    return NftMessage(nf.DELETE_TABLE, nf.FAMILIES[family], pack_text(1, name))
 
 
-def add_chain(chain: Chain) -> Message:
-    return Message(nf.NEW_CHAIN, nf.FAMILIES[chain.family], _pack_names(chain, 3), CREATE)
+def add_chain(chain: Chain) -> NftMessage:
+    return NftMessage(nf.NEW_CHAIN, nf.FAMILIES[chain.family], _pack_names(chain, 3), CREATE)
 
 
 @lru_cache(64)
 def add_base_chain(
     chain: Chain, hook: int, *, kind: str = "filter", priority: int = 0, policy: int | None = None
-) -> Message:
+) -> NftMessage:
     """Return the message that adds a chain at a hook; of an existing chain only a given policy
     changes.
     """
@@ -162,40 +164,43 @@ def add_base_chain(
     body += nest(4, nf.be32(1, hook), attr(2, struct.pack(">i", priority))) + pack_text(7, kind)
     if policy is not None:
         body += nf.be32(5, policy)
-    return Message(nf.NEW_CHAIN, nf.FAMILIES[chain.family], body, CREATE)
+    return NftMessage(nf.NEW_CHAIN, nf.FAMILIES[chain.family], body, CREATE)
 
 
 @lru_cache(64)
-def flush_chain(chain: Chain) -> Message:
-    return Message(nf.DELETE_RULE, nf.FAMILIES[chain.family], _pack_names(chain, 2))
+def flush_chain(chain: Chain) -> NftMessage:
+    return NftMessage(nf.DELETE_RULE, nf.FAMILIES[chain.family], _pack_names(chain, 2))
 
 
-def delete_chain(chain: Chain) -> Message:
-    return Message(nf.DELETE_CHAIN, nf.FAMILIES[chain.family], _pack_names(chain, 3))
+def delete_chain(chain: Chain) -> NftMessage:
+    return NftMessage(nf.DELETE_CHAIN, nf.FAMILIES[chain.family], _pack_names(chain, 3))
 
 
-def delete_rule(chain: Chain, handle: int) -> Message:
+def delete_rule(chain: Chain, handle: int) -> NftMessage:
     body = _pack_names(chain, 2) + attr(3, struct.pack(">Q", handle))
-    return Message(nf.DELETE_RULE, nf.FAMILIES[chain.family], body)
+    return NftMessage(nf.DELETE_RULE, nf.FAMILIES[chain.family], body)
 
 
-def accept_interface(chain: Chain, key: str, name: str) -> Message:
+def accept_interface(chain: Chain, key: str, name: str) -> NftMessage:
     """Return the message for a rule that accepts packets from ("iifname") or to ("oifname") an
     interface.
     """
-    match = nf.load_meta(_INTERFACES[key]), nf.equals(name.encode().ljust(_NAME_BYTES, b"\0"))
-    return add_rule(chain, *match, nf.expression("counter"), nf.decide(ACCEPT))
+    match = (
+        nf.load_meta(_INTERFACES[key]),
+        nf.compare_register(name.encode().ljust(_NAME_BYTES, b"\0")),
+    )
+    return add_rule(chain, *match, nf.make_expression("counter"), nf.make_verdict(ACCEPT))
 
 
-def jump(chain: Chain, target: str, *match: bytes, before: int = 0) -> Message:
+def jump(chain: Chain, target: str, *match: bytes, before: int = 0) -> NftMessage:
     """Return the message for a rule that jumps to the chain `target` if all of `match` holds."""
     return add_rule(
-        chain, *match, nf.expression("counter"), nf.decide(_JUMP, target), before=before
+        chain, *match, nf.make_expression("counter"), nf.make_verdict(_JUMP, target), before=before
     )
 
 
-def add_rule(chain: Chain, *parts: bytes, before: int = 0) -> Message:
-    return nf.new_rule(nf.FAMILIES[chain.family], chain.table, chain.name, *parts, before=before)
+def add_rule(chain: Chain, *parts: bytes, before: int = 0) -> NftMessage:
+    return nf.make_rule(nf.FAMILIES[chain.family], chain.table, chain.name, *parts, before=before)
 
 
 def _pack_names(chain: Chain, kind: int) -> bytes:

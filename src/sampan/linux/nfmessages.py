@@ -52,7 +52,7 @@ _BUFFER_BYTES = 1 << 20
 _PATIENCE_S = 30  # for a kernel that still takes an earlier transaction apart
 
 
-class Message(NamedTuple):
+class NftMessage(NamedTuple):
     """One change; `family` is a number of FAMILIES."""
 
     kind: int
@@ -61,7 +61,7 @@ class Message(NamedTuple):
     flags: int = 0
 
 
-def commit(changes: Sequence[Message], channel: socket.socket | None = None) -> None:
+def commit(changes: Sequence[NftMessage], channel: socket.socket | None = None) -> None:
     """Apply the changes as one transaction, in the thread's network namespace or through `channel`,
     which a failure makes unusable. Raises NetlinkError.
     """
@@ -97,7 +97,7 @@ def _exchange(channel: socket.socket, whole: bytes, last: int) -> None:
 
 def ask(kind: int, family: int = 0, body: bytes = b"") -> list[tuple[int, bytes]]:
     """Dump all objects of a kind, and return family and attributes of each."""
-    request = Request(SUBSYSTEM << 8 | kind, DUMP, _pack_body(Message(kind, family, body)))
+    request = Request(SUBSYSTEM << 8 | kind, DUMP, _pack_body(NftMessage(kind, family, body)))
     try:
         with Netlink(NETFILTER) as netlink:
             return [(data[0], data[GENERAL_BYTES:]) for data in netlink.ask(request)]
@@ -132,7 +132,7 @@ def _pack(kind: int, flags: int, sequence: int, body: bytes) -> bytes:
     return HEADER.pack(HEADER.size + len(body), kind, flags, sequence, 0) + body
 
 
-def _pack_body(message: Message) -> bytes:
+def _pack_body(message: NftMessage) -> bytes:
     return struct.pack(">BBH", message.family, 0, 0) + message.body
 
 
@@ -147,7 +147,7 @@ def read_text(found: dict[int, bytes], kind: int) -> str:
     return found.get(kind, b"").rstrip(b"\0").decode(errors="replace")
 
 
-def expression(name: str, *data: bytes) -> bytes:
+def make_expression(name: str, *data: bytes) -> bytes:
     return nest(1, pack_text(1, name), nest(2, *data))
 
 
@@ -155,31 +155,31 @@ _remembered = lru_cache(256)  # the rules of all containers have the same parts
 
 
 @_remembered
-def equals(value: bytes) -> bytes:
+def compare_register(value: bytes) -> bytes:
     """Return the expression that ends a rule unless register 1 holds `value`."""
-    return expression("cmp", be32(1, 1), be32(2, 0), nest(3, attr(1, value)))
+    return make_expression("cmp", be32(1, 1), be32(2, 0), nest(3, attr(1, value)))
 
 
 @_remembered
 def load_meta(key: int) -> bytes:
-    return expression("meta", be32(2, key), be32(1, 1))
+    return make_expression("meta", be32(2, key), be32(1, 1))
 
 
 @_remembered
 def load_payload(header: int, offset: int, length: int) -> bytes:
     places = be32(2, header), be32(3, offset), be32(4, length)
-    return expression("payload", be32(1, 1), *places)
+    return make_expression("payload", be32(1, 1), *places)
 
 
 @_remembered
 def load_value(register: int, value: bytes) -> bytes:
-    return expression("immediate", be32(1, register), nest(2, attr(1, value)))
+    return make_expression("immediate", be32(1, register), nest(2, attr(1, value)))
 
 
-def decide(verdict: int, chain: str = "") -> bytes:
+def make_verdict(verdict: int, chain: str = "") -> bytes:
     """Return the expression for a verdict (NF_* or NFT_*); `chain` is the target of a jump."""
     words = [be32(1, verdict & 0xFFFFFFFF), *([pack_text(2, chain)] if chain else [])]
-    return expression("immediate", be32(1, 0), nest(2, nest(2, *words)))
+    return make_expression("immediate", be32(1, 0), nest(2, nest(2, *words)))
 
 
 def read_expressions(data: bytes) -> list[tuple[str, dict[int, bytes]]]:
@@ -191,12 +191,12 @@ def read_expressions(data: bytes) -> list[tuple[str, dict[int, bytes]]]:
     return found
 
 
-def new_rule(
+def make_rule(
     family: int, table: str, chain: str, *parts: bytes, before: int = 0, more: bytes = b""
-) -> Message:
+) -> NftMessage:
     """Return the message that adds a rule at the chain's end, or before the rule with the handle
     `before`.
     """
     where = attr(6, struct.pack(">Q", before)) if before else b""
     body = pack_text(1, table) + pack_text(2, chain) + nest(4, *parts) + where + more
-    return Message(NEW_RULE, family, body, CREATE | (0 if before else APPEND))
+    return NftMessage(NEW_RULE, family, body, CREATE | (0 if before else APPEND))

@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from sampan.linux import nfmessages as nf
-from sampan.linux.nfmessages import Message
+from sampan.linux.nfmessages import NftMessage
 from sampan.linux.rtmessages import CREATE, attr, nest, pack_text
 
 
-class Kind(NamedTuple):
+class AddressType(NamedTuple):
     """The key type of one IP version: the family of its tables, nft(8)'s number for it, and its
     size.
     """
@@ -23,8 +23,8 @@ class Kind(NamedTuple):
     size_bytes: int
 
 
-IPV4 = Kind(nf.FAMILIES["ip"], 7, 4)
-IPV6 = Kind(nf.FAMILIES["ip6"], 8, 16)
+IPV4 = AddressType(nf.FAMILIES["ip"], 7, 4)
+IPV6 = AddressType(nf.FAMILIES["ip6"], 8, 16)
 
 _INTEGER = 4  # as nft(8) numbers its types
 _VERDICT = 0xFFFFFF00  # NFT_DATA_VERDICT
@@ -36,7 +36,7 @@ _BYTES = 4  # of numbers and verdicts
 _AT_ONCE = 500  # elements; an attribute has 64 KiB at most
 
 
-def add_addresses(kind: Kind, table: str, name: str, number: int) -> Message:
+def add_addresses(kind: AddressType, table: str, name: str, number: int) -> NftMessage:
     """Return the message that adds a set of addresses; `number` identifies it in the
     transaction.
     """
@@ -44,7 +44,7 @@ def add_addresses(kind: Kind, table: str, name: str, number: int) -> Message:
     return _make_set(kind, _pack_names(table, name), number, (kind.type, kind.size_bytes), notes)
 
 
-def add_verdicts(kind: Kind, table: str, name: str, number: int) -> Message:
+def add_verdicts(kind: AddressType, table: str, name: str, number: int) -> NftMessage:
     """Return the message that adds a map from addresses to verdicts; `number` identifies it in the
     transaction.
     """
@@ -53,17 +53,21 @@ def add_verdicts(kind: Kind, table: str, name: str, number: int) -> Message:
     return _make_set(kind, _pack_names(table, name), number, key, notes, flags=_MAP, data=data)
 
 
-def add_element(kind: Kind, table: str, name: str, address: bytes, goto: str = "") -> Message:
+def add_element(
+    kind: AddressType, table: str, name: str, address: bytes, goto: str = ""
+) -> NftMessage:
     """Return the message that adds an address to a set, or to a verdict map with the chain
     `goto`.
     """
     verdict = nest(2, nf.be32(1, _GOTO & 0xFFFFFFFF), pack_text(2, goto)) if goto else b""
     body = _pack_elements(table, name, [(address, verdict)])
-    return Message(nf.NEW_ELEMENTS, kind.family, body, CREATE)
+    return NftMessage(nf.NEW_ELEMENTS, kind.family, body, CREATE)
 
 
-def delete_element(kind: Kind, table: str, name: str, address: bytes) -> Message:
-    return Message(nf.DELETE_ELEMENTS, kind.family, _pack_elements(table, name, [(address, b"")]))
+def delete_element(kind: AddressType, table: str, name: str, address: bytes) -> NftMessage:
+    return NftMessage(
+        nf.DELETE_ELEMENTS, kind.family, _pack_elements(table, name, [(address, b"")])
+    )
 
 
 def look_up(name: str, *, verdict: bool = False) -> bytes:
@@ -71,12 +75,12 @@ def look_up(name: str, *, verdict: bool = False) -> bytes:
     `verdict`.
     """
     more = [nf.be32(3, _VERDICT_REGISTER)] if verdict else []
-    return nf.expression("lookup", pack_text(1, name), nf.be32(2, 1), *more)
+    return nf.make_expression("lookup", pack_text(1, name), nf.be32(2, 1), *more)
 
 
-def take_turns(
-    kind: Kind, table: str, addresses: Sequence[bytes], number: int
-) -> tuple[list[Message], bytes]:
+def make_round_robin(
+    kind: AddressType, table: str, addresses: Sequence[bytes], number: int
+) -> tuple[list[NftMessage], bytes]:
     """Return the messages for an anonymous map, and the expressions that load its addresses into
     register 1 in turn.
     """
@@ -89,14 +93,14 @@ def take_turns(
     pairs = [(struct.pack("=I", turn), attr(1, address)) for turn, address in enumerate(addresses)]
     for first in range(0, len(pairs), _AT_ONCE):
         body = _pack_elements(table, name, pairs[first : first + _AT_ONCE]) + nf.be32(4, number)
-        made.append(Message(nf.NEW_ELEMENTS, kind.family, body, CREATE))
-    turn = nf.expression("numgen", nf.be32(1, 1), nf.be32(2, len(addresses)), nf.be32(3, 0))
+        made.append(NftMessage(nf.NEW_ELEMENTS, kind.family, body, CREATE))
+    turn = nf.make_expression("numgen", nf.be32(1, 1), nf.be32(2, len(addresses)), nf.be32(3, 0))
     which = pack_text(1, name), nf.be32(2, 1), nf.be32(3, 1), nf.be32(4, number)
-    return made, turn + nf.expression("lookup", *which)
+    return made, turn + nf.make_expression("lookup", *which)
 
 
 def _make_set(
-    kind: Kind,
+    kind: AddressType,
     names: bytes,
     number: int,
     key: tuple[int, int],
@@ -104,13 +108,13 @@ def _make_set(
     *,
     flags: int = 0,
     data: tuple[int, int] | None = None,
-) -> Message:
+) -> NftMessage:
     """Return the message that adds a set or map; `key` and `data` are pairs of type and size."""
     body = names + nf.be32(3, flags)
     body += nf.be32(4, key[0]) + nf.be32(5, key[1])
     if data:
         body += nf.be32(6, data[0]) + nf.be32(7, data[1])
-    return Message(nf.NEW_SET, kind.family, body + nf.be32(10, number) + attr(13, notes), CREATE)
+    return NftMessage(nf.NEW_SET, kind.family, body + nf.be32(10, number) + attr(13, notes), CREATE)
 
 
 def _pack_orders(*orders: int) -> bytes:

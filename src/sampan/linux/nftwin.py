@@ -23,7 +23,7 @@ from typing import Self
 
 from sampan.linux import namespaces
 from sampan.linux import nfmessages as nf
-from sampan.linux.nfmessages import Message
+from sampan.linux.nfmessages import NftMessage
 from sampan.linux.nft import Nft, RulesetRefused
 from sampan.linux.rtmessages import CREATE, NetlinkError, attr, attributes, split_messages
 
@@ -47,7 +47,7 @@ class NftTwin:
     """
 
     def __init__(self) -> None:
-        with namespaces.entered_new():
+        with namespaces.enter_new_netns():
             self._nft = Nft()
             self._notices = nf.subscribe()
 
@@ -71,7 +71,7 @@ class NftTwin:
         except NetlinkError as error:
             raise RulesetRefused(str(error.strerror), commands) from error
 
-    def translate(self, commands: str) -> list[Message]:
+    def translate(self, commands: str) -> list[NftMessage]:
         """Apply the commands to the twin alone, and return them as messages. Raises
         RulesetRefused.
         """
@@ -95,18 +95,18 @@ class NftTwin:
                 yield kind & 0xFF, body
 
 
-def _make_requests(kind: int, body: bytes) -> Iterator[Message]:
+def _make_requests(kind: int, body: bytes) -> Iterator[NftMessage]:
     """Yield the messages that repeat the change which a notice reports."""
     if kind not in _KEPT:  # what goes with its table, and the end of the transaction
         return
     family, data = body[0], body[nf.GENERAL_BYTES :]
     kept = b"".join(attr(*one) for one in attributes(data) if one[0] in _KEPT[kind])
     if kind == nf.DELETE_TABLE:  # right whether the table is there or not
-        yield Message(nf.NEW_TABLE, family, kept, CREATE)
-        yield Message(kind, family, kept)
+        yield NftMessage(nf.NEW_TABLE, family, kept, CREATE)
+        yield NftMessage(kind, family, kept)
     elif kind == nf.DELETE_ELEMENTS:
-        yield Message(kind, family, kept)
+        yield NftMessage(kind, family, kept)
     elif kind == nf.NEW_SET:
-        yield Message(kind, family, kept + nf.be32(_SET_ID, 1), CREATE)
+        yield NftMessage(kind, family, kept + nf.be32(_SET_ID, 1), CREATE)
     else:
-        yield Message(kind, family, kept, CREATE | (nf.APPEND if kind == nf.NEW_RULE else 0))
+        yield NftMessage(kind, family, kept, CREATE | (nf.APPEND if kind == nf.NEW_RULE else 0))

@@ -42,7 +42,7 @@ class PidFd:
             self._fd = -1
 
 
-def start_tick(pid: int) -> int | None:
+def read_start_tick(pid: int) -> int | None:
     """Return the clock tick at which the process started; None if there's no such process.
 
     With the pid it names one process until the next boot.

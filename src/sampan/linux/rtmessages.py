@@ -38,7 +38,7 @@ class NetlinkError(OSError):
 
 
 @dataclass(frozen=True, slots=True)
-class Link:
+class NetlinkLink:
     index: int
     name: str
     kind: str  # "bridge", "veth", ... or "" for hardware
@@ -297,11 +297,11 @@ def parse_failure(body: bytes) -> NetlinkError | None:
     return NetlinkError(number, said.decode(errors="replace") or os.strerror(number))
 
 
-def parse_link(body: bytes) -> Link:
+def parse_link(body: bytes) -> NetlinkLink:
     _, _, index, flags, _ = _IFINFO.unpack_from(body)
     values = dict(attributes(body, _IFINFO.size))
     info = dict(attributes(values.get(_IFLA_LINKINFO, b"")))
-    return Link(
+    return NetlinkLink(
         index=index,
         name=values[_IFLA_IFNAME].rstrip(b"\0").decode(),
         kind=info.get(_INFO_KIND, b"").rstrip(b"\0").decode(),

@@ -106,13 +106,13 @@ def _dump(netlink: Netlink, family: int, index: int) -> Iterator[tuple[str, str]
             yield str(ip_address(destination)), mac.hex(":")
 
 
-def neighbours(netlink: Netlink, index: int, *, six: bool = False) -> dict[str, str]:
+def list_neighbours(netlink: Netlink, index: int, *, six: bool = False) -> dict[str, str]:
     """Return the MACs of a device's permanent neighbours by address; with `six`, IPv6 ones too."""
     found = dict(_dump(netlink, socket.AF_INET, index))
     return found | dict(_dump(netlink, socket.AF_INET6, index)) if six else found
 
 
-def tunnels(netlink: Netlink, index: int) -> dict[str, str]:
+def list_tunnels(netlink: Netlink, index: int) -> dict[str, str]:
     """Return a VXLAN device's tunnel ends by MAC."""
     return {mac: end for end, mac in _dump(netlink, _AF_BRIDGE, index)}
 

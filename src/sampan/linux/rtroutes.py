@@ -44,7 +44,7 @@ _RTMSG = struct.Struct("=BBBBBBBBI")
 
 
 @dataclass(frozen=True, slots=True)
-class Route:
+class KernelRoute:
     destination: Net
     gateway: Address | None
     index: int  # of the interface
@@ -152,7 +152,7 @@ def parse_address(body: bytes) -> tuple[int, Interface] | None:
 
 
 @lru_cache(_KNOWN)
-def parse_route(body: bytes, *, claims: bool = False) -> Route | None:
+def parse_route(body: bytes, *, claims: bool = False) -> KernelRoute | None:
     """Return the route in a message; None unless it is a unicast route of the main table.
 
     With `claims` every route that says an address is spoken for counts: those of other tables
@@ -166,7 +166,7 @@ def parse_route(body: bytes, *, claims: bool = False) -> Route | None:
     values = dict(attributes(body, _RTMSG.size))
     base = values.get(_RTA_DST, b"\0" * (4 if family == socket.AF_INET else 16))
     gateway = values.get(_RTA_GATEWAY)
-    return Route(
+    return KernelRoute(
         ip_network((base, length), strict=False),
         ip_address(gateway) if gateway else None,
         struct.unpack("=I", values[_RTA_OIF])[0] if _RTA_OIF in values else 0,

@@ -50,13 +50,13 @@ def is_scope(group: str) -> bool:
     return _PATH.fullmatch(group) is not None
 
 
-def runtime_name(group: str) -> str:
+def format_cgroups_path(group: str) -> str:
     """Return OCI's `linux.cgroupsPath` for a cgroup path, which differs for a scope."""
     found = _PATH.fullmatch(group)
     return f"{found[1] or _ROOT}:{_PREFIX}:{found[2]}" if found else group
 
 
-def group_named(runtime_path: str) -> str:
+def parse_cgroups_path(runtime_path: str) -> str:
     """Return the cgroup path that OCI's `linux.cgroupsPath` means."""
     slice_name, _, rest = runtime_path.partition(f":{_PREFIX}:")
     return scope_path(slice_name, rest) if rest else runtime_path

@@ -9,7 +9,7 @@ _MOST_BYTES = 4096  # the kernel gives no more at once
 
 
 def _open(path: str, flags: int) -> int:
-    """Open a path below /proc/sys, or an absolute one from `sysctl_folder`."""
+    """Open a path below /proc/sys, or an absolute one from `open_sysctl_folder`."""
     whole = os.path.join(_ROOT, path)  # noqa: PTH118 - a container's start asks a dozen times
     return os.open(whole, flags | os.O_CLOEXEC)
 
@@ -34,7 +34,7 @@ def write_sysctl(path: str, value: str) -> None:
 
 
 @contextmanager
-def sysctl_folder(path: str) -> Iterator[str]:
+def open_sysctl_folder(path: str) -> Iterator[str]:
     """Open a folder and yield a path to it that is quick to look up: with 500 network namespaces, a
     lookup below net/ takes a millisecond.
     """

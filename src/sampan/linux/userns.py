@@ -100,8 +100,8 @@ class UserNamespace:
         self._maker = _Maker()
         try:
             home = self._maker.home
-            (home / "uid_map").write_text(idmap.lines(ids.uids))
-            (home / "gid_map").write_text(idmap.lines(ids.gids))
+            (home / "uid_map").write_text(idmap.format_ranges(ids.uids))
+            (home / "gid_map").write_text(idmap.format_ranges(ids.gids))
             self._descriptor = os.open(home / "ns/user", os.O_RDONLY | os.O_CLOEXEC)
         except BaseException:
             self._maker.close()

@@ -39,7 +39,7 @@ _ALLOWED_FAMILY, _ALLOWED_ADDRESS, _ALLOWED_LENGTH = 1, 2, 3
 
 
 @dataclass(frozen=True, slots=True)
-class Peer:
+class WireGuardPeer:
     """A WireGuard peer. It is reached at `address` and `port`, and has the same address inside the
     tunnel.
     """
@@ -49,9 +49,9 @@ class Peer:
     port: int
 
 
-def is_there() -> bool:
+def is_supported() -> bool:
     """Return whether the kernel has WireGuard (its module is loaded by the question)."""
-    with namespaces.entered_new(), Netlink() as netlink:
+    with namespaces.enter_new_netns(), Netlink() as netlink:
         try:
             netlink.execute(create("probe"))
         except NetlinkError as error:
@@ -73,7 +73,7 @@ def configure(
     *,
     key: bytes,
     port: int,
-    peers: Iterable[Peer],
+    peers: Iterable[WireGuardPeer],
     gone: Iterable[bytes] = (),
     afresh: bool = False,
 ) -> None:
@@ -94,7 +94,7 @@ def configure(
             netlink.execute(Request(family, ACK, body + nest(_PEERS, each)))
 
 
-def _pack_peer(peer: Peer) -> bytes:
+def _pack_peer(peer: WireGuardPeer) -> bytes:
     address = IPv4Address(peer.address).packed
     allowed = (
         attr(_ALLOWED_FAMILY, struct.pack("=H", socket.AF_INET))

@@ -23,7 +23,7 @@ _ALIGNED = 8  # XT_ALIGN
 
 
 @dataclass(frozen=True, slots=True)
-class Translation:
+class NatRule:
     """A NAT rule for packets to (`DNAT`) or from (`SNAT`) an address and port; "" keeps the
     address.
     """
@@ -37,7 +37,7 @@ class Translation:
     new_port: int
 
 
-def add_translations(table: str, rules: Sequence[Translation]) -> None:
+def add_translations(table: str, rules: Sequence[NatRule]) -> None:
     """Append rules to chains of an IPv4 table, all or none, in the thread's network namespace.
 
     Raises OSError: without the module (ENOENT, EOPNOTSUPP) too.
@@ -45,33 +45,33 @@ def add_translations(table: str, rules: Sequence[Translation]) -> None:
     nf.commit([_make_rule(table, rule) for rule in rules])
 
 
-def _make_rule(table: str, rule: Translation) -> nf.Message:
+def _make_rule(table: str, rule: NatRule) -> nf.NftMessage:
     proto = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP}[rule.proto]
     packed = socket.inet_aton(rule.address)
     destination = rule.target == "DNAT"
-    return nf.new_rule(
+    return nf.make_rule(
         nf.FAMILIES["ip"],
         table,
         rule.chain,
         nf.load_meta(_L4PROTO),
-        nf.equals(bytes([proto])),
+        nf.compare_register(bytes([proto])),
         nf.load_payload(_NETWORK_HEADER, 16 if destination else 12, len(packed)),
-        nf.equals(packed),
+        nf.compare_register(packed),
         _pack_extension("match", rule.proto, 0, _pack_ports(rule, destination=destination)),
-        nf.expression("counter"),
+        nf.make_expression("counter"),
         _pack_extension("target", rule.target, 2 if destination else 0, _pack_range(rule)),
         more=nest(5, nf.be32(1, proto), nf.be32(2, 0)),  # the extensions check themselves by it
     )
 
 
-def _pack_ports(rule: Translation, *, destination: bool) -> bytes:
+def _pack_ports(rule: NatRule, *, destination: bool) -> bytes:
     """Pack the port ranges with which struct xt_tcp and xt_udp begin: source, then destination."""
     own = (rule.port, rule.port)
     pair = (*_ANY_PORT, *own) if destination else (*own, *_ANY_PORT)
     return struct.pack("=4H", *pair).ljust(12, b"\0")
 
 
-def _pack_range(rule: Translation) -> bytes:
+def _pack_range(rule: NatRule) -> bytes:
     """Pack the new address and port: nf_nat_range2 for DNAT, nf_nat_ipv4_multi_range_compat for
     SNAT.
     """
@@ -85,4 +85,4 @@ def _pack_range(rule: Translation) -> bytes:
 
 def _pack_extension(kind: str, name: str, revision: int, settings: bytes) -> bytes:
     padded = settings + bytes(-len(settings) % _ALIGNED)
-    return nf.expression(kind, pack_text(1, name), nf.be32(2, revision), attr(3, padded))
+    return nf.make_expression(kind, pack_text(1, name), nf.be32(2, revision), attr(3, padded))

@@ -79,7 +79,7 @@ def check(options: Mapping[str, str]) -> None:
                 f"you cannot configure log opt '{_DATES}' or '{_PATTERN}' "
                 f"when log opt 'awslogs-format' is set to '{_EMF}'"
             )
-    tags.pattern(_make_pattern(options))
+    tags.compile_pattern(_make_pattern(options))
     if options.get(_KEYS):
         raise InvalidArgument(
             f"log opt '{_KEYS}' isn't supported: give the daemon keys in its environment "

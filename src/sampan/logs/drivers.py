@@ -36,15 +36,15 @@ _HUMAN_SIZE = re.compile(r"(\d+(?:\.\d+)?) ?([kmgtp]?)(?:i?b)?")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rotation:
+class RotationSettings:
     max_size_bytes: int | None = None  # None: no limit
     max_files: int = 1
     compress: bool = False
 
 
 _DEFAULTS = {
-    "json-file": Rotation(max_size_bytes=10_000_000, max_files=3, compress=True),
-    "local": Rotation(max_size_bytes=20 << 20, max_files=5, compress=True),
+    "json-file": RotationSettings(max_size_bytes=10_000_000, max_files=3, compress=True),
+    "local": RotationSettings(max_size_bytes=20 << 20, max_files=5, compress=True),
 }
 
 
@@ -85,7 +85,7 @@ def check_defaults(driver: str, options: Mapping[str, str]) -> None:
     if (text := options.get("cache-disabled")) and text not in BOOLEANS:
         raise InvalidArgument(f"invalid value for option cache-disabled: {text}")
     for name in ("labels-regex", "env-regex"):
-        tags.pattern(options.get(name, ""))
+        tags.compile_pattern(options.get(name, ""))
     tags.render(options.get("tag", ""), tags.SAMPLE)
     if driver in REMOTES and options:
         REMOTES[driver].check(options)
@@ -115,7 +115,7 @@ def buffering(options: Mapping[str, str]) -> Buffering:
     return Buffering(_parse_size("max-buffer-size", options["max-buffer-size"], unit=1024), drops)
 
 
-def rotation(driver: str, options: Mapping[str, str]) -> Rotation:
+def rotation(driver: str, options: Mapping[str, str]) -> RotationSettings:
     """Return how the driver's file, log or cache, is rotated. Raises InvalidArgument."""
     if driver not in _DEFAULTS:
         own = {
@@ -132,13 +132,13 @@ def rotation(driver: str, options: Mapping[str, str]) -> Rotation:
         files = _parse_count(options["max-file"])
     useful = size is not None and files > 1
     if "compress" not in options:
-        return Rotation(max_size_bytes=size, max_files=files, compress=useful)
+        return RotationSettings(max_size_bytes=size, max_files=files, compress=useful)
     compress = _parse_flag(options["compress"])
     if compress and not useful and driver == DEFAULT:
         raise InvalidArgument(
             "compress cannot be true when max-file is less than 2 or max-size is not set"
         )
-    return Rotation(max_size_bytes=size, max_files=files, compress=compress and useful)
+    return RotationSettings(max_size_bytes=size, max_files=files, compress=compress and useful)
 
 
 def _parse_size(name: str, text: str, *, unit: int) -> int:

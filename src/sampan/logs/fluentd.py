@@ -97,7 +97,7 @@ def _read_renewal_s(options: Mapping[str, str]) -> float:
 
 
 def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
-    chosen = tags.chosen(options, facts)
+    chosen = tags.select_attributes(options, facts)
     own = {"container_id": facts.id, "container_name": f"/{facts.name}"}
     found: dict[str, Any] = {
         **_parse_address(options.get("fluentd-address", "")),

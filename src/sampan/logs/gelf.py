@@ -72,7 +72,7 @@ def check(options: Mapping[str, str]) -> None:
 
 def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, Any]:
     scheme, host, port = _parse_address(options["gelf-address"])
-    chosen = tags.chosen(options, facts)
+    chosen = tags.select_attributes(options, facts)
     extra = {
         "_container_id": facts.id,
         "_container_name": facts.name,

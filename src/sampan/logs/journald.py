@@ -30,7 +30,10 @@ def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, An
         "IMAGE_NAME": facts.image_name,
         "SYSLOG_IDENTIFIER": tag,
     }
-    extra = {_spell_field_name(name): text for name, text in tags.chosen(options, facts).items()}
+    extra = {
+        _spell_field_name(name): text
+        for name, text in tags.select_attributes(options, facts).items()
+    }
     fields = own | {name: text for name, text in extra.items() if name}
     return {"network": "unixgram", "paths": [JOURNAL_SOCKET], "fields": fields}
 

@@ -70,7 +70,7 @@ def _parse_second_ns(text: str) -> int:
     return parse_ns(text) // NANOS * NANOS
 
 
-class Parser:
+class JsonLogParser:
     """A parser of the log's lines that skips damaged ones."""
 
     def __init__(self) -> None:
@@ -90,7 +90,7 @@ class Parser:
             return [record for record in map(self.parse, lines) if record is not None]
 
 
-def highest_number(path: Path) -> int:
+def find_highest_number(path: Path) -> int:
     """Return the highest number among the log's rotated files; 0 if there are none."""
     prefix = f"{path.name}."
     found = 0

@@ -15,7 +15,7 @@ from typing import Any
 from sampan.lib.dataclass import dataclass
 from sampan.linux.inotify import FolderWatch
 from sampan.logs.handover import Handover
-from sampan.logs.jsonfile import Parser, Record
+from sampan.logs.jsonfile import JsonLogParser, Record
 from sampan.logs.segments import Segment, close_all, open_segments
 
 POLL_S = 1.0  # besides inotify: a lost event, or no inotify at all
@@ -62,7 +62,7 @@ def read(
     """Yield batches of the records that are in the log now, oldest first. `tail` None means all."""
     selection = _Selection(since_ns, until_ns, stdout, stderr)
     segments = open_segments(path)
-    parser = Parser()
+    parser = JsonLogParser()
     try:
         for segment, skip in _plan_start(segments, tail, since_ns):
             for lines in _skip_lines(segment.lines(), skip):
@@ -101,7 +101,7 @@ def _seek_since(segments: list[Segment], since_ns: int) -> list[Segment]:
     if not since_ns:
         return segments
     for index in range(len(segments) - 1, -1, -1):
-        first_ns = segments[index].first_time_ns()
+        first_ns = segments[index].read_first_time_ns()
         if first_ns is not None and first_ns < since_ns:
             if not segments[index].compressed:
                 segments[index].seek_time(since_ns)
@@ -177,7 +177,7 @@ class _Follower:
 
     def __init__(self, path: Path, tail: int | None, since_ns: int) -> None:
         self._path = path
-        self._parser = Parser()
+        self._parser = JsonLogParser()
         self._handover = Handover(path)
         self._segments = open_segments(path)
         self._skips = dict(_plan_start(self._segments, tail, since_ns))

@@ -9,7 +9,7 @@ import zlib
 from collections.abc import Iterator
 from pathlib import Path
 
-from sampan.logs.jsonfile import PIECE_BYTES, Parser, highest_number
+from sampan.logs.jsonfile import PIECE_BYTES, JsonLogParser, find_highest_number
 
 BLOCK_BYTES = 1 << 16  # of text at a time; a stalled client keeps about four times as much alive
 _HEAD_BYTES = 512
@@ -142,12 +142,12 @@ class Segment:
         """Return whether the record between these offsets is a piece of a line that goes on."""
         if end - start < PIECE_BYTES:
             return False
-        record = Parser().parse(os.pread(self._fd, end - start, start))
+        record = JsonLogParser().parse(os.pread(self._fd, end - start, start))
         return record is not None and record.goes_on
 
-    def first_time_ns(self) -> int | None:
+    def read_first_time_ns(self) -> int | None:
         """Return the time of the first record; None if the first bytes don't hold a record."""
-        record = Parser().parse(self._read_first_line())
+        record = JsonLogParser().parse(self._read_first_line())
         return None if record is None else record.time_ns
 
     def _read_first_line(self) -> bytes:
@@ -163,7 +163,7 @@ class Segment:
     def seek_time(self, since_ns: int) -> None:
         """Move `offset` to shortly before the first record of `since_ns` or later, by bisection."""
         low, high = 0, self.size_bytes
-        parser = Parser()
+        parser = JsonLogParser()
         while high - low > BLOCK_BYTES:
             middle = (low + high) // 2
             block = os.pread(self._fd, BLOCK_BYTES, middle)
@@ -187,7 +187,7 @@ def open_segments(path: Path) -> list[Segment]:
     """
     opened: list[Segment] = []
     try:
-        for number in range(highest_number(path) + 2):
+        for number in range(find_highest_number(path) + 2):
             segment = _open(path.with_name(f"{path.name}.{number}") if number else path)
             if segment is None:
                 continue

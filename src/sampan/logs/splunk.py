@@ -105,7 +105,7 @@ def make_settings(options: Mapping[str, str], facts: tags.Facts) -> dict[str, An
         "common": common,
         "form": options.get("splunk-format", "inline"),
         "tag": "" if options.get("tag") == "" else tags.render_tag(options, facts),
-        "attrs": tags.chosen(options, facts),
+        "attrs": tags.select_attributes(options, facts),
         "gzip": int(options.get("splunk-gzip-level") or -1)
         if read_flag(options.get("splunk-gzip", ""))
         else None,

@@ -88,7 +88,7 @@ def render_tag(options: Mapping[str, str], facts: Facts) -> str:
     return render(options.get("tag") or DEFAULT_TAG, facts)
 
 
-def pattern(text: str) -> re.Pattern[str]:
+def compile_pattern(text: str) -> re.Pattern[str]:
     """Compile an option's regular expression. Raises InvalidArgument."""
     try:
         return re.compile(text)
@@ -96,7 +96,7 @@ def pattern(text: str) -> re.Pattern[str]:
         raise InvalidArgument(f"invalid regular expression '{text}': {error}") from error
 
 
-def chosen(options: Mapping[str, str], facts: Facts) -> dict[str, str]:
+def select_attributes(options: Mapping[str, str], facts: Facts) -> dict[str, str]:
     """Return the labels and variables that `labels`, `env` and their `-regex` forms name."""
     found: dict[str, str] = {}
     for names, source in ((options.get("labels"), facts.labels), (options.get("env"), facts.env)):
@@ -108,14 +108,14 @@ def chosen(options: Mapping[str, str], facts: Facts) -> dict[str, str]:
         (options.get("env-regex"), facts.env),
     ):
         if regex:
-            wanted = pattern(regex)
+            wanted = compile_pattern(regex)
             found.update({name: text for name, text in source.items() if wanted.search(name)})
     return found
 
 
 def attributes(options: Mapping[str, str], facts: Facts) -> dict[str, str]:
     """Return the `attrs` of json-file records: chosen labels and variables, and the tag if set."""
-    found = chosen(options, facts)
+    found = select_attributes(options, facts)
     if tag := options.get("tag"):
         found["tag"] = render(tag, facts)
     return found

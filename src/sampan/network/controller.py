@@ -23,8 +23,8 @@ from sampan.lib.log import fields
 from sampan.linux import namespaces
 from sampan.network import endpoints
 from sampan.network.bridge import sandbox
-from sampan.network.bridge.attachments import Attachments
-from sampan.network.bridge.outlets import Outlets
+from sampan.network.bridge.attachments import EndpointDevices
+from sampan.network.bridge.outlets import GatewayBridge
 from sampan.network.bridge.provision import Provisioner
 from sampan.network.model import (
     BRIDGE,
@@ -44,7 +44,7 @@ from sampan.network.networks import NetworkTable
 from sampan.network.overlay.attacher import NoPlace
 from sampan.network.overlay.return_ways import ReturnWays
 from sampan.network.overlay.vips import VirtualAddresses
-from sampan.network.ports.publisher import Publisher, Target
+from sampan.network.ports.publisher import PortPublisher, PortTarget
 from sampan.network.unsettled import UnsettledEndpoints
 
 log = logging.getLogger(__name__)
@@ -59,22 +59,22 @@ class Sandbox:
     view: View = field(default_factory=View)
 
 
-class NotConnected(Internal):
+class EndpointMissing(Internal):
     def __init__(self, container_id: str, network: Network) -> None:
         super().__init__(f"container {container_id} is not connected to network {network.name}")
 
 
-class Controller:
+class SandboxController:
     def __init__(
         self,
         *,
         settings: NetworkSettings,
         table: NetworkTable,
         provisioner: Provisioner,
-        attachments: Attachments,
-        publisher: Publisher,
+        attachments: EndpointDevices,
+        publisher: PortPublisher,
         names: NameTable,
-        outlets: Outlets,
+        outlets: GatewayBridge,
         vips: VirtualAddresses,
         ways: ReturnWays,
     ) -> None:
@@ -186,7 +186,7 @@ class Controller:
             network_id=network.id,
             network_name=network.name,
             aliases=request.aliases,
-            dns_names=endpoints.dns_names(
+            dns_names=endpoints.list_dns_names(
                 network, container_id, container_name, request.aliases, request.hostname
             ),
             links=request.links,
@@ -237,7 +237,7 @@ class Controller:
         self._refresh_view(found)
         if self._publisher.has_ports(container_id):
             led, wanted = self._publisher.target(container_id), self._choose_ports_target(found)
-            target = Target(led.ipv4 or wanted.ipv4, led.ipv6 or wanted.ipv6)
+            target = PortTarget(led.ipv4 or wanted.ipv4, led.ipv6 or wanted.ipv6)
             self._publisher.redirect(container_id, target)
 
     def announce_leave(self, container_id: str, network_id: str) -> None:
@@ -258,7 +258,7 @@ class Controller:
         network = self._table.get(network_id)
         found = self._sandboxes.get(container_id)
         if found is None or network.id not in found.endpoints:
-            raise NotConnected(container_id, network)
+            raise EndpointMissing(container_id, network)
         endpoint = found.endpoints[network.id]
         self._take_out(container_id, found, endpoint)
         if network.driver == OVERLAY:
@@ -268,7 +268,7 @@ class Controller:
         return endpoint
 
     def _take_out(self, container_id: str, found: Sandbox, endpoint: Endpoint) -> None:
-        before = endpoints.default_routes(found.endpoints.values())
+        before = endpoints.list_default_routes(found.endpoints.values())
         self._forget(found, endpoint)
         led = set(self._publisher.target(container_id)) - {""}
         if led & {endpoint.ipv4, endpoint.ipv6}:
@@ -276,13 +276,13 @@ class Controller:
         self._attachments.detach(found.path, endpoint)
         self._attachments.repair_routes(found.path, before, found.endpoints.values())
 
-    def _choose_ports_target(self, found: Sandbox) -> Target:
+    def _choose_ports_target(self, found: Sandbox) -> PortTarget:
         """Return the container's addresses for published ports: those on bridges with its default
         routes.
         """
-        ways = endpoints.ways_out(found.endpoints.values())
+        ways = endpoints.choose_gateways(found.endpoints.values())
         four, six = (way if way and way.host_interface else None for way in map(ways.get, (4, 6)))
-        return Target(four.ipv4 if four else "", six.ipv6 if six else "")
+        return PortTarget(four.ipv4 if four else "", six.ipv6 if six else "")
 
     def _refresh_view(self, found: Sandbox) -> None:
         networks = {end.network_id: end.network_name for end in found.endpoints.values()}
@@ -332,9 +332,9 @@ class Controller:
         host_ip = network.options.get(OPTION_HOST_IP) or self._settings.host_ip
         return self._publisher.publish(container_id, target, requests, host_ip)
 
-    def interface_at(self, index: int) -> str:
+    def find_interface_name(self, index: int) -> str:
         """Return the name of the host's interface with this index; "" if it is gone."""
-        return self._attachments.interface_at(index)
+        return self._attachments.find_interface_name(index)
 
     # --- after a restart ---------------------------------------------------------------------
 
@@ -352,10 +352,10 @@ class Controller:
         for endpoint in restored:
             with suppress(NotFound, Unavailable):
                 network = self._table.get(endpoint.network_id)
-                self._attachments.take_up(network, endpoint)
+                self._attachments.adopt_existing(network, endpoint)
                 self._enter(container_id, found, endpoint)
                 if network.driver == OVERLAY:
-                    self._vips.take_up(container_id, path, network.id)
+                    self._vips.adopt_existing(container_id, path, network.id)
         undone = self._undo_unsettled(container_id, found)
         if (undone and undone.driver == OVERLAY) or self._outlets.is_needed(
             found.endpoints.values()
@@ -378,7 +378,7 @@ class Controller:
         return endpoint
 
     def _restore_outlet(self, container_id: str, found: Sandbox) -> None:
-        outlet = self._outlets.take_up(container_id, found.path)
+        outlet = self._outlets.adopt_existing(container_id, found.path)
         if outlet:
             self._enter(container_id, found, outlet)
         self._ensure_outlet(container_id, found)

@@ -93,23 +93,23 @@ def _has_address(pools: Iterable[Pool], address: IPv4Address | IPv6Address) -> b
     return any(address in ip_network(pool.subnet) for pool in pools)
 
 
-def dns_names(
+def list_dns_names(
     network: Network, container_id: str, container_name: str, aliases: Iterable[str], hostname: str
 ) -> tuple[str, ...]:
     """Return all names that resolve to the container in `network`; none on the default bridge."""
     if not network.user_defined:
         return ()
-    return all_names(container_id, container_name, aliases, hostname)
+    return list_container_names(container_id, container_name, aliases, hostname)
 
 
-def all_names(
+def list_container_names(
     container_id: str, container_name: str, aliases: Iterable[str], hostname: str
 ) -> tuple[str, ...]:
     names = [container_name, *aliases, short(container_id), hostname]
     return tuple({name: None for name in names if name})
 
 
-def interface_name(
+def choose_interface_name(
     endpoints: Iterable[Endpoint], network: Network, request: EndpointRequest
 ) -> str:
     """Return the requested interface name, or the lowest free one of eth0, eth1, ..."""
@@ -129,7 +129,7 @@ def gateway_endpoint(endpoints: Iterable[Endpoint]) -> Endpoint | None:
     return next(iter(_rank(endpoints)), None)
 
 
-def ways_out(endpoints: Iterable[Endpoint]) -> dict[int, Endpoint]:
+def choose_gateways(endpoints: Iterable[Endpoint]) -> dict[int, Endpoint]:
     """Return the endpoint that has the default route, by IP version."""
     ranked = _rank(endpoints)
     return {
@@ -139,11 +139,11 @@ def ways_out(endpoints: Iterable[Endpoint]) -> dict[int, Endpoint]:
     }
 
 
-def default_routes(endpoints: Iterable[Endpoint]) -> dict[int, Route]:
+def list_default_routes(endpoints: Iterable[Endpoint]) -> dict[int, Route]:
     """Return interface and gateway of the default route, by IP version."""
     return {
         version: (endpoint.interface, _get_gateway(endpoint, version))
-        for version, endpoint in ways_out(endpoints).items()
+        for version, endpoint in choose_gateways(endpoints).items()
     }
 
 

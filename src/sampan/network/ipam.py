@@ -1,12 +1,12 @@
 """Allocate addresses and subnets: pure bookkeeping, no system calls.
 
-An `AddressPool` hands out the lowest free address, as Docker does, with two differences. A
+An `SubnetAllocator` hands out the lowest free address, as Docker does, with two differences. A
 container gets back the address that it had last, if nobody has it by now: other programs look a
 name up once and keep the address. To others an address is given two seconds after it was released,
 unless nothing else is left or it is asked for by name. The kernel removes the interface of a
 removed sandbox in the background, and until then that interface would still answer for the address.
 
-`Addresses` has the pools of all networks, and belongs to the networking thread.
+`NetworkAddresses` has the pools of all networks, and belongs to the networking thread.
 """
 
 import time
@@ -43,7 +43,7 @@ class _Release(NamedTuple):
     time_s: float
 
 
-class AddressPool:
+class SubnetAllocator:
     """The addresses of one subnet. `ip_range` narrows what is handed out, not what is claimed."""
 
     def __init__(
@@ -83,7 +83,7 @@ class AddressPool:
         base = self.subnet.network_address
         return base + (number - int(base))
 
-    def counts(self) -> tuple[int, int]:
+    def count_addresses(self) -> tuple[int, int]:
         """Return how many addresses are taken, and how many can still be handed out."""
         taken = self._used | self._never
         size = self._range.stop - self._range.start  # may be too much for len()
@@ -115,7 +115,7 @@ def _list_reserved(subnet: Net) -> set[int]:
     return {first, last} if last - first > 1 else set()
 
 
-def overlapping(subnet: Net, others: Iterable[Net]) -> Net | None:
+def find_overlap(subnet: Net, others: Iterable[Net]) -> Net | None:
     for other in others:
         if subnet.version == other.version and subnet.overlaps(other):
             return other
@@ -166,9 +166,9 @@ def _find_first_gap(whole: Net, length: int, taken: Sequence[tuple[int, int]]) -
     return ip_network((start.to_bytes(whole.max_prefixlen // 8, "big"), length))
 
 
-def first_address(subnet: Net, ip_range: Net | None) -> Address:
+def find_first_address(subnet: Net, ip_range: Net | None) -> Address:
     """Return the first usable address of the range or subnet, which is the default gateway."""
-    return AddressPool(subnet, ip_range=ip_range).allocate()
+    return SubnetAllocator(subnet, ip_range=ip_range).allocate()
 
 
 def parse_block(text: str) -> Net:
@@ -233,9 +233,9 @@ def _check_inside(what: str, text: str, subnet: Net, *, called: str = "") -> lis
     return []
 
 
-class Addresses:
+class NetworkAddresses:
     def __init__(self) -> None:
-        self._pools: dict[str, list[AddressPool]] = {}
+        self._pools: dict[str, list[SubnetAllocator]] = {}
 
     def open(self, network: Network) -> None:
         """Start handing out addresses of `network`; a second time, of subnets that are new."""
@@ -246,7 +246,7 @@ class Addresses:
             if subnet in known:
                 continue
             ip_range = ip_network(spec.ip_range) if spec.ip_range else None
-            pool = AddressPool(subnet, ip_range=ip_range)
+            pool = SubnetAllocator(subnet, ip_range=ip_range)
             for text in {spec.gateway, *spec.aux.values()} - {""}:
                 pool.claim(ip_address(text))
             pools.append(pool)
@@ -270,9 +270,11 @@ class Addresses:
             return ""
         return f"{pools[0].allocate(owner)}/{pools[0].subnet.prefixlen}"
 
-    def counts(self, network_id: str) -> dict[str, tuple[int, int]]:
+    def count_addresses(self, network_id: str) -> dict[str, tuple[int, int]]:
         """Return the numbers of used and of free addresses, by subnet."""
-        return {str(pool.subnet): pool.counts() for pool in self._pools.get(network_id, [])}
+        return {
+            str(pool.subnet): pool.count_addresses() for pool in self._pools.get(network_id, [])
+        }
 
     def release(self, network_id: str, *addresses: str, owner: str = "") -> None:
         """Make addresses (without prefix length) free, above all for the container `owner`.

@@ -213,24 +213,24 @@ class Network:
         """True for ipvlan in mode l3, where the kernel routes and endpoints need no gateway."""
         return self.driver == IPVLAN and self.options.get(OPTION_IPVLAN_MODE) in {"l3", "l3s"}
 
-    def isolates_host(self, version: int) -> bool:
+    def is_host_isolated(self, version: int) -> bool:
         """Return whether the gateway mode `isolated` keeps the host out of this IP version's
         subnet.
         """
         option = OPTION_GATEWAY_MODES[version == 6]
         return self.driver == BRIDGE and self.options.get(option) == "isolated"
 
-    def host_stays_out(self, version: int) -> bool:
+    def is_host_unaddressed(self, version: int) -> bool:
         """Return whether the bridge gets no address of this IP version."""
-        inhibited = version == 4 and self.flag(OPTION_INHIBIT_IPV4, default=False)
-        return self.driver == BRIDGE and (inhibited or self.isolates_host(version))
+        inhibited = version == 4 and self.get_flag(OPTION_INHIBIT_IPV4, default=False)
+        return self.driver == BRIDGE and (inhibited or self.is_host_isolated(version))
 
-    def wants_gateway(self, version: int) -> bool:
+    def needs_gateway(self, version: int) -> bool:
         """Return whether an address is set aside for a gateway when the user named none."""
         if self.on_parent:  # it is a machine outside: only the user can know it
             return False
-        unused = self.internal and self.host_stays_out(version)
-        return not (unused or self.isolates_host(version))
+        unused = self.internal and self.is_host_unaddressed(version)
+        return not (unused or self.is_host_isolated(version))
 
     @property
     def live_pools(self) -> tuple[Pool, ...]:
@@ -240,7 +240,7 @@ class Network:
         enabled = {4: self.enable_ipv4, 6: self.enable_ipv6}
         return tuple(pool for pool in self.pools if enabled[6 if ":" in pool.subnet else 4])
 
-    def flag(self, option: str, default: bool) -> bool:
+    def get_flag(self, option: str, default: bool) -> bool:
         """Return the boolean value of a driver option."""
         text = self.options.get(option, "").lower()
         return default if text == "" else text in {"true", "1", "t"}

@@ -17,7 +17,7 @@ from sampan.network.ipam import Net
 from sampan.network.model import Network, NoSuchNetwork
 
 
-class Documents(Protocol):
+class NetworkDocuments(Protocol):
     """The store of networks' documents; writes are durable when they return."""
 
     def put(self, key: str, body: bytes, /) -> None: ...
@@ -26,7 +26,7 @@ class Documents(Protocol):
 
 
 class NetworkTable:
-    def __init__(self, documents: Documents) -> None:
+    def __init__(self, documents: NetworkDocuments) -> None:
         self._documents = documents
         self._networks: dict[str, Network] = {}
 

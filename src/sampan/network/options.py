@@ -114,7 +114,7 @@ def _check_bridge(spec: NetworkSpec) -> None:
     _check_address(options, OPTION_HOST_IP, 4)
     for option, version in zip(OPTION_SOURCES, (4, 6), strict=True):
         _check_address(options, option, version)
-    for trusted in trusted_interfaces(options):
+    for trusted in list_trusted_interfaces(options):
         if not is_interface_name(trusted):
             raise InvalidArgument(
                 f"invalid interface name in {OPTION_TRUSTED_INTERFACES}: {trusted}"
@@ -123,7 +123,7 @@ def _check_bridge(spec: NetworkSpec) -> None:
         _check_gateway_mode(option, options.get(option, "nat"), internal=spec.internal)
 
 
-def trusted_interfaces(options: Mapping[str, str]) -> tuple[str, ...]:
+def list_trusted_interfaces(options: Mapping[str, str]) -> tuple[str, ...]:
     """Return the names in the option `trusted_host_interfaces`, which colons separate."""
     return tuple(filter(None, options.get(OPTION_TRUSTED_INTERFACES, "").split(":")))
 

@@ -11,11 +11,11 @@ from sampan.lib.gotime import now_ns
 from sampan.linux.netlink import Netlink
 from sampan.linux.nftwin import NftTwin
 from sampan.linux.nfwatch import RulesetWatch
-from sampan.network.bridge.attachments import Attachments
-from sampan.network.bridge.outlets import Outlets
+from sampan.network.bridge.attachments import EndpointDevices
+from sampan.network.bridge.outlets import GatewayBridge
 from sampan.network.bridge.provision import Provisioner
-from sampan.network.controller import Controller
-from sampan.network.ipam import Addresses
+from sampan.network.controller import SandboxController
+from sampan.network.ipam import NetworkAddresses
 from sampan.network.model import NetworkSettings
 from sampan.network.names.table import NameTable
 from sampan.network.networks import NetworkTable
@@ -25,23 +25,23 @@ from sampan.network.overlay.return_ways import ReturnWays
 from sampan.network.overlay.vips import VirtualAddresses
 from sampan.network.ports.firewall import Firewall, Linking
 from sampan.network.ports.no_firewall import NoFirewall
-from sampan.network.ports.publisher import Publisher
+from sampan.network.ports.publisher import PortPublisher
 from sampan.network.ports.rule_repairs import Call, RuleRepairs
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Parts:
+class NetworkParts:
     settings: NetworkSettings
     netlink: Netlink
     nft: NftTwin
     watch: RulesetWatch
     firewall: Firewall | NoFirewall
     repairs: RuleRepairs
-    publisher: Publisher
+    publisher: PortPublisher
     linking: Linking
-    addresses: Addresses
+    addresses: NetworkAddresses
     provisioner: Provisioner
-    controller: Controller
+    controller: SandboxController
     mesh: Mesh
     overlays: Overlays
 
@@ -64,14 +64,14 @@ class Parts:
 
 def open_parts(
     settings: NetworkSettings, table: NetworkTable, names: NameTable, call: Call
-) -> Parts:
+) -> NetworkParts:
     """Open the sockets and create all parts, without changing the machine. `call` runs a function
     on this thread.
     """
     netlink, nft, watch = _open_sockets(table)
     kind = Firewall if settings.rules else NoFirewall
     firewall = kind(settings.table_name, nft, six=settings.rules6)
-    publisher, addresses = Publisher(firewall, relay=settings.relay), Addresses()
+    publisher, addresses = PortPublisher(firewall, relay=settings.relay), NetworkAddresses()
     provisioner = Provisioner(
         table=table,
         settings=settings,
@@ -80,12 +80,12 @@ def open_parts(
         addresses=addresses,
         now_ns=now_ns,
     )
-    attachments = Attachments(
+    attachments = EndpointDevices(
         settings=settings, provisioner=provisioner, addresses=addresses, netlink=netlink
     )
-    outlets = Outlets(table=table, provisioner=provisioner, attachments=attachments)
+    outlets = GatewayBridge(table=table, provisioner=provisioner, attachments=attachments)
     vips, ways = VirtualAddresses(), ReturnWays(settings.netns_root)
-    controller = Controller(
+    controller = SandboxController(
         settings=settings,
         table=table,
         provisioner=provisioner,
@@ -97,7 +97,7 @@ def open_parts(
         ways=ways,
     )
     mesh = Mesh(settings=settings, controller=controller, publisher=publisher)
-    return Parts(
+    return NetworkParts(
         settings=settings,
         netlink=netlink,
         nft=nft,

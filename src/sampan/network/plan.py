@@ -7,15 +7,15 @@ from ipaddress import IPv6Network, ip_address, ip_network
 from sampan.errors import Denied, Internal, InvalidArgument, NotFound, Unavailable
 from sampan.lib.dataclass import replace
 from sampan.lib.ids import random_id, short
-from sampan.network.bridge.parents import lone_parent
+from sampan.network.bridge.parents import name_dummy_parent
 from sampan.network.ipam import (
     AddressInUse,
-    AddressPool,
     Net,
+    SubnetAllocator,
     check_pool,
     choose_subnet,
-    first_address,
-    overlapping,
+    find_first_address,
+    find_overlap,
 )
 from sampan.network.model import (
     BRIDGE,
@@ -140,7 +140,7 @@ def plan_network(
     pools = [_normalise(pool, default_pools, taken) for pool in spec.pools if pool.subnet]
     asked = replace(network, pools=tuple(pools))
     for pool in asked.live_pools:
-        if overlapping(ip_network(pool.subnet), ours):
+        if find_overlap(ip_network(pool.subnet), ours):
             raise Denied("invalid pool request: Pool overlaps with other one on this address space")
     versions = {ip_network(pool.subnet).version for pool in asked.live_pools}
     pools = [
@@ -150,7 +150,7 @@ def plan_network(
         chosen = choose_subnet(default_pools, taken)
         pools.insert(0, _add_gateway(network, Pool(subnet=str(chosen))))
     if spec.enable_ipv6 and 6 not in versions:
-        pools.append(_add_gateway(network, Pool(subnet=str(local_ipv6_subnet()))))
+        pools.append(_add_gateway(network, Pool(subnet=str(make_local_ipv6_subnet()))))
     return replace(network, pools=tuple(pools))
 
 
@@ -162,12 +162,12 @@ def _normalise(pool: Pool, default_pools: Sequence[tuple[str, int]], taken: Sequ
     if subnet.network_address.is_unspecified and subnet.version == 4:
         subnet = choose_subnet(default_pools, taken, length=subnet.prefixlen)
     elif subnet.network_address.is_unspecified:
-        subnet = local_ipv6_subnet(subnet.prefixlen or 64)
+        subnet = make_local_ipv6_subnet(subnet.prefixlen or 64)
     return replace(pool, subnet=str(subnet))
 
 
 def _add_gateway(network: Network, pool: Pool) -> Pool:
-    return complete(pool, choose=network.wants_gateway(ip_network(pool.subnet).version))
+    return complete_pool(pool, choose=network.needs_gateway(ip_network(pool.subnet).version))
 
 
 def _choose_device(spec: NetworkSpec, identifier: str, taken: Mapping[str, str]) -> str:
@@ -175,7 +175,7 @@ def _choose_device(spec: NetworkSpec, identifier: str, taken: Mapping[str, str])
     bridge.
     """
     if spec.driver in {MACVLAN, IPVLAN}:
-        return spec.options.get(OPTION_PARENT) or lone_parent(spec.driver, short(identifier))
+        return spec.options.get(OPTION_PARENT) or name_dummy_parent(spec.driver, short(identifier))
     name = spec.options.get(OPTION_BRIDGE_NAME) or f"br-{short(identifier)}"
     if name in taken:
         raise Denied(
@@ -185,7 +185,7 @@ def _choose_device(spec: NetworkSpec, identifier: str, taken: Mapping[str, str])
     return name
 
 
-def may_share(one: Network, other: Network) -> bool:
+def can_share_parent(one: Network, other: Network) -> bool:
     """Return whether two networks can have the same parent: they need the same driver and ipvlan
     mode, and no passthru.
     """
@@ -200,14 +200,14 @@ def may_share(one: Network, other: Network) -> bool:
     return len(modes) == 1
 
 
-def complete(pool: Pool, *, choose: bool = True) -> Pool:
+def complete_pool(pool: Pool, *, choose: bool = True) -> Pool:
     """Return the pool with its gateway: the requested one or, with `choose`, the first address."""
     subnet = ip_network(pool.subnet)
     ip_range = ip_network(pool.ip_range) if pool.ip_range else None
     gateway = pool.gateway and str(ip_address(pool.gateway))
     if choose and not gateway:
-        gateway = str(first_address(subnet, ip_range))
-    addresses = AddressPool(subnet)
+        gateway = str(find_first_address(subnet, ip_range))
+    addresses = SubnetAllocator(subnet)
     if gateway:
         _claim(addresses, gateway, f"gateway ({gateway})")
     for name, text in pool.aux.items():
@@ -215,14 +215,14 @@ def complete(pool: Pool, *, choose: bool = True) -> Pool:
     return replace(pool, gateway=gateway)
 
 
-def _claim(addresses: AddressPool, text: str, what: str) -> None:
+def _claim(addresses: SubnetAllocator, text: str, what: str) -> None:
     try:
         addresses.claim(ip_address(text))
     except AddressInUse as error:
         raise Internal(f"failed to allocate {what}: {error.message}") from error
 
 
-def local_ipv6_subnet(length: int = 64) -> Net:
+def make_local_ipv6_subnet(length: int = 64) -> Net:
     """Return the first subnet of a random unique local /48 (RFC 4193)."""
     if length < _LOCAL_LENGTH:
         raise NotFound(

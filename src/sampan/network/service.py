@@ -24,7 +24,7 @@ from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.gotime import now_ns
 from sampan.lib.workers import Workers
 from sampan.linux.namespaces import MakeNetns
-from sampan.network.endpoints import all_names
+from sampan.network.endpoints import list_container_names
 from sampan.network.model import (
     BRIDGE,
     Endpoint,
@@ -38,11 +38,11 @@ from sampan.network.model import (
 )
 from sampan.network.names.resolvers import Resolvers, ResolverSettings, Sockets
 from sampan.network.names.table import NameTable
-from sampan.network.networks import Documents, NetworkTable
+from sampan.network.networks import NetworkDocuments, NetworkTable
 from sampan.network.overlay.applier import Applier
 from sampan.network.overlay.attacher import Attacher
 from sampan.network.overlay.model import Topology
-from sampan.network.parts import Parts, open_parts
+from sampan.network.parts import NetworkParts, open_parts
 from sampan.network.ports.relays import Doors, Relays
 from sampan.network.ports.ruleset import LinkRule
 from sampan.network.templates import check_unused, fill_in, plan_template
@@ -66,7 +66,7 @@ class NewSandbox:
 
 
 class NetworkService:
-    def __init__(self, *, documents: Documents, settings: NetworkSettings) -> None:
+    def __init__(self, *, documents: NetworkDocuments, settings: NetworkSettings) -> None:
         self._settings = settings
         self._table = NetworkTable(documents)
         self._names = NameTable()
@@ -99,7 +99,7 @@ class NetworkService:
         await self._call(parts.bring_up)
         parts.repairs.start()
 
-    def _open(self) -> Parts:
+    def _open(self) -> NetworkParts:
         return open_parts(self._settings, self._table, self._names, self._call)
 
     async def close(self, *, remove: bool = False) -> None:
@@ -162,7 +162,7 @@ class NetworkService:
 
     async def address_counts(self, network_id: str) -> dict[str, tuple[int, int]]:
         """Return the numbers of used and of free addresses, by subnet."""
-        return await self._call(self._parts.addresses.counts, network_id)
+        return await self._call(self._parts.addresses.count_addresses, network_id)
 
     def host_gateways(self) -> tuple[str, ...]:
         """Return the host's addresses for containers of the default network, IPv4 first."""
@@ -237,7 +237,7 @@ class NetworkService:
         if sandbox is not None:
             await self._expect(container_id, sandbox)
         request = await self._ask_swarm(container_id, container_name, request)
-        lacking = self._resolvers.find_lacking(container_id)
+        lacking = self._resolvers.find_pending_settings(container_id)
 
         def join() -> tuple[Endpoint, Sockets | None]:
             """Do all work of the networking thread in one call, since each hand-over takes time."""
@@ -287,11 +287,13 @@ class NetworkService:
         self, container_id: str, name: str, request: EndpointRequest
     ) -> EndpointRequest:
         """Return the request with addresses from the swarm, if it names a network of the swarm."""
-        if self.attacher is None or not await self._call(self._overlays.lacks_place, request):
+        if self.attacher is None or not await self._call(
+            self._overlays.needs_swarm_address, request
+        ):
             return request
         if request.ipv4 or request.ipv6:
             raise Unsupported("addresses in networks of a swarm are given by the swarm")
-        names = all_names(container_id, name, request.aliases, request.hostname)
+        names = list_container_names(container_id, name, request.aliases, request.hostname)
         place = await self.attacher.attach(request.network_id, container_id, names)
         return replace(
             request, network_id=place.network_id, ipv4=place.address, ipv6=place.address6
@@ -300,7 +302,7 @@ class NetworkService:
     async def has_place(self, network_id: str, address: str) -> bool:
         """Return whether the swarm has assigned this address of the network to this node."""
         request = EndpointRequest(network_id, ipv4=address)
-        return not await self._call(self._overlays.lacks_place, request)
+        return not await self._call(self._overlays.needs_swarm_address, request)
 
     async def summon(
         self, text: str, container_id: str, name: str, aliases: Sequence[str] = ()

@@ -66,7 +66,7 @@ def make_request(spec: ExecSpec) -> dict[str, Any]:
     }
 
 
-def make_root(state_dir: Path, crun_state: Path, uid: int) -> Path:
+def ensure_crun_root(state_dir: Path, crun_state: Path, uid: int) -> Path:
     """Return crun's `--root` for an exec as `uid`, creating that folder the first time. Blocks."""
     root = state_dir / f"owner-{uid}"
     folder = root / crun_state.name

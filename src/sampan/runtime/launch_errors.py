@@ -34,7 +34,7 @@ _NOT_A_DIRECTORY = (
 )
 
 
-def reason(text: str, command: str) -> str:
+def extract_cause(text: str, command: str) -> str:
     """Return the cause from the runtime's error output, in runc's words."""
     last = text.strip().splitlines()[-1].strip() if text.strip() else "unknown failure"
     last = _TIME.sub("", _COLOURS.sub("", last))  # crun adds them on a terminal
@@ -51,7 +51,7 @@ def reason(text: str, command: str) -> str:
     return _NO_FOLDER.sub(r'chdir to cwd ("\g<path>") set in config.json failed: \g<why>', cause)
 
 
-def exit_code(cause: str) -> int:
+def choose_exit_code(cause: str) -> int:
     lowered = cause.lower()
     if "permission denied" in lowered or "is a directory" in lowered:
         return 126
@@ -62,8 +62,8 @@ def exit_code(cause: str) -> int:
 
 def launch_failed(text: str, *, runtime: str, command: str, verb: str = "create") -> LaunchFailed:
     """Return Docker's error for the runtime's output. `verb` is "create" or "exec"."""
-    cause = reason(text, command)
-    code = exit_code(cause)
+    cause = extract_cause(text, command)
+    code = choose_exit_code(cause)
     if "not a directory" in cause.lower():
         cause = f"{cause}: {_NOT_A_DIRECTORY}"
     said = f"unable to start container process: {cause}: unknown"

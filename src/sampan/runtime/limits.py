@@ -1,7 +1,7 @@
 """Limits of a container: defaults, checks in dockerd's words, and cutting to what can be given.
 
 Pure. `with_defaults` fills in what Docker derives (swap is twice the memory, ...), `check` refuses
-what can't be right and returns warnings, `resources` makes the OCI object of the rest.
+what can't be right and returns warnings, `build_resources` makes the OCI object of the rest.
 """
 
 import re
@@ -206,7 +206,7 @@ def _check_known(names: Iterable[str], field: str) -> set[str]:
     return found
 
 
-def default_ulimits(defaults: Mapping[str, Any], facts: HostFacts) -> Iterator[Ulimit]:
+def list_default_ulimits(defaults: Mapping[str, Any], facts: HostFacts) -> Iterator[Ulimit]:
     """Yield the ulimits of every container, with open files capped at fs.nr_open."""
     for limit in defaults["ulimits"]:
         most = facts.most_open_files if limit["Name"] == "nofile" else limit["Hard"]
@@ -214,7 +214,7 @@ def default_ulimits(defaults: Mapping[str, Any], facts: HostFacts) -> Iterator[U
         yield Ulimit(Name=limit["Name"], Soft=soft, Hard=hard)
 
 
-def rlimits(limits: Iterable[Ulimit], facts: HostFacts) -> list[dict[str, Any]]:
+def build_rlimits(limits: Iterable[Ulimit], facts: HostFacts) -> list[dict[str, Any]]:
     """Return the limits in OCI's form, as far as the daemon may set them."""
     return [
         {
@@ -241,14 +241,14 @@ def _make_unsigned(value: int) -> int:
     return value if value >= 0 else 2**64 - 1  # RLIM_INFINITY
 
 
-def oom_score_adj(host: HostSettings, facts: HostFacts) -> int:
+def choose_oom_score_adj(host: HostSettings, facts: HostFacts) -> int:
     """Return the requested value, but without CAP_SYS_RESOURCE none below the daemon's own."""
     if facts.can_raise_limits:
         return host.OomScoreAdj
     return max(host.OomScoreAdj, facts.oom_score_adj)
 
 
-def resources(host: Resources, facts: HostFacts) -> dict[str, Any]:
+def build_resources(host: Resources, facts: HostFacts) -> dict[str, Any]:
     """Return OCI's `linux.resources` without devices, and without limits that this machine can't
     set.
     """

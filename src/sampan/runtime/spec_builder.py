@@ -130,13 +130,13 @@ def build_process(wanted: SpecInput) -> dict[str, Any]:
         "args": args,
         "env": list(wanted.env),
         "cwd": wanted.cwd or "/",
-        "capabilities": capability_sets(given_capabilities(wanted.host, wanted.facts)),
+        "capabilities": build_capability_sets(given_capabilities(wanted.host, wanted.facts)),
         "noNewPrivileges": security_options.is_on(wanted.host.SecurityOpt, "no-new-privileges"),
-        "oomScoreAdj": limits.oom_score_adj(wanted.host, wanted.facts),
+        "oomScoreAdj": limits.choose_oom_score_adj(wanted.host, wanted.facts),
     }
     if wanted.apparmor:
         process["apparmorProfile"] = wanted.apparmor
-    process["rlimits"] = limits.rlimits(_merge_ulimits(wanted), wanted.facts)
+    process["rlimits"] = limits.build_rlimits(_merge_ulimits(wanted), wanted.facts)
     if wanted.terminal and all(wanted.console_size):
         rows, columns = wanted.console_size
         process["consoleSize"] = {"height": rows, "width": columns}
@@ -147,7 +147,7 @@ def _merge_ulimits(wanted: SpecInput) -> Iterable[Ulimit]:
     """Merge built-in, daemon and container ulimits. Open files are always limited: under the
     daemon's high limit, programs that close every possible file take minutes.
     """
-    found = {limit.Name: limit for limit in limits.default_ulimits(defaults(), wanted.facts)}
+    found = {limit.Name: limit for limit in limits.list_default_ulimits(defaults(), wanted.facts)}
     found.update({limit.Name: limit for limit in wanted.default_ulimits})
     found.update({limit.Name: limit for limit in wanted.host.Ulimits or ()})
     return found.values()
@@ -158,7 +158,7 @@ def given_capabilities(host: HostSettings, facts: HostFacts) -> list[str]:
     return limits.capabilities(host, facts, defaults()["capabilities"])
 
 
-def capability_sets(names: list[str]) -> dict[str, list[str]]:
+def build_capability_sets(names: list[str]) -> dict[str, list[str]]:
     return {
         "bounding": names,
         "effective": names,
@@ -222,7 +222,7 @@ def _render_mount(mount: SpecMount) -> dict[str, Any]:
 def _build_linux(wanted: SpecInput) -> dict[str, Any]:
     host = wanted.host
     linux: dict[str, Any] = {
-        "cgroupsPath": scopes.runtime_name(wanted.cgroup_path),
+        "cgroupsPath": scopes.format_cgroups_path(wanted.cgroup_path),
         "namespaces": _build_namespaces(wanted.namespaces),
         "resources": _build_resources(wanted),
         "devices": [_render_device(device) for device in wanted.devices],
@@ -256,7 +256,7 @@ def _build_namespaces(namespaces: SpecNamespaces) -> list[dict[str, str]]:
 
 
 def _build_resources(wanted: SpecInput) -> dict[str, Any]:
-    found = limits.resources(wanted.host, wanted.facts)
+    found = limits.build_resources(wanted.host, wanted.facts)
     devices = {
         name: limits
         for name, limits in wanted.block_io.items()

@@ -25,7 +25,7 @@ from sampan.lib.log import fields
 from sampan.lib.spans import note, span
 from sampan.lib.workers import Workers
 from sampan.linux.pidfd import PidFd
-from sampan.runtime.exec_task import ExecTask, make_request, make_root
+from sampan.runtime.exec_task import ExecTask, ensure_crun_root, make_request
 from sampan.runtime.launch_errors import launch_failed
 from sampan.runtime.monitor import exitfile
 from sampan.runtime.monitor.client import connect, end_monitor, request_line
@@ -129,7 +129,7 @@ class Task:
         """Start the container's process; returns its pid. Raises LaunchFailed."""
         self._launching = True
         try:
-            with self._warmth.kept():
+            with self._warmth.keep_warm():
                 facts = await self.control.call("launch")
             self._note_running(facts)
             before_ns, between_ns, after_ns = facts["moments_ns"]
@@ -212,7 +212,7 @@ class Task:
 
     async def attach(self, *, stdin: bool, stdout: bool, stderr: bool) -> TaskStream:
         """Join the process's streams, before or after its start, from now on."""
-        await self.control.await_word()
+        await self.control.await_speaking()
         sock = await connect(self.spec.state_dir)
         try:
             streams = {"stdin": stdin, "stdout": stdout, "stderr": stderr}
@@ -231,11 +231,11 @@ class Task:
 
         Raises LaunchFailed, and MonitorGone when the container ends in this moment.
         """
-        with self._warmth.kept():
+        with self._warmth.keep_warm():
             return await self._exec(spec)
 
     async def _exec(self, spec: ExecSpec) -> ExecTask:
-        await self.control.await_word()
+        await self.control.await_speaking()
         sock = await connect(self.spec.state_dir)
         exit_code: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._exec_exits[spec.id] = exit_code
@@ -246,7 +246,7 @@ class Task:
                     crun_state = Path(self.program.argv[-1]) / self.id
                     request["root"] = str(
                         await self._workers.run(
-                            make_root, self.spec.state_dir, crun_state, spec.terminal_owner
+                            ensure_crun_root, self.spec.state_dir, crun_state, spec.terminal_owner
                         )
                     )
                 pid = self._read_exec_pid(spec, await request_line(sock, request))

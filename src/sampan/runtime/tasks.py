@@ -24,8 +24,8 @@ from sampan.lib.dataclass import replace
 from sampan.lib.log import fields
 from sampan.lib.workers import Workers
 from sampan.linux import scopes
-from sampan.linux.cgroups import CgroupLayout, own_procs_file
-from sampan.linux.pidfd import start_tick
+from sampan.linux.cgroups import CgroupLayout, find_own_procs_file
+from sampan.linux.pidfd import read_start_tick
 from sampan.runtime.exec_task import ExecTask
 from sampan.runtime.log_sender import LogSenderProcess
 from sampan.runtime.monitor import files, runningfile
@@ -94,7 +94,7 @@ class TaskService:
         groups = [folder / "cgroup.procs" for folder in self._monitors]
         self._zygote = Zygote(python, groups)
         self._log_sender = LogSenderProcess(log_queues or root / "log-queues", python, groups)
-        self._warmth = GroupWarmth(own_procs_file(self._layout))
+        self._warmth = GroupWarmth(find_own_procs_file(self._layout))
         self._patience_s = PATIENCE_S
         self._delete_patience_s = DELETE_PATIENCE_S
 
@@ -294,7 +294,7 @@ def _read_running(spec: TaskSpec) -> dict[str, Any] | None:
         running: dict[str, Any] = json.loads((spec.state_dir / runningfile.NAME).read_bytes())
     except (OSError, ValueError):  # a torn write: never trusted half
         return None
-    return running if start_tick(running["pid"]) == running["tick"] else None
+    return running if read_start_tick(running["pid"]) == running["tick"] else None
 
 
 class _Linux(msgspec.Struct):
@@ -313,7 +313,7 @@ def _restore_cgroup(spec: TaskSpec) -> TaskSpec:
         config = msgspec.json.decode((spec.bundle / "config.json").read_bytes(), type=_Config)
     except (OSError, msgspec.DecodeError):  # never begun, or torn by a power cut
         return spec
-    return replace(spec, cgroup_path=scopes.group_named(config.linux.cgroupsPath))
+    return replace(spec, cgroup_path=scopes.parse_cgroups_path(config.linux.cgroupsPath))
 
 
 def _clear(spec: TaskSpec) -> None:

@@ -44,7 +44,7 @@ class GroupWarmth:
                 self._thread.submit(self._keep, self._procs_file)
 
     @contextmanager
-    def kept(self) -> Iterator[None]:
+    def keep_warm(self) -> Iterator[None]:
         """Keep moves between cgroups quick during a call of the runtime, for `LONGEST_S` at
         most.
         """

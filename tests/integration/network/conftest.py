@@ -8,12 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from sampan.lib.dataclass import replace
 from sampan.linux import mounts, namespaces, rtmessages, rtroutes
 from sampan.linux.netlink import Netlink
 from sampan.linux.nft import Nft
 from sampan.linux.sysctl import write_sysctl
 from sampan.network.bridge import sandbox
-from sampan.network.model import NetworkSettings
+from sampan.network.model import EndpointRequest, NetworkSettings
 from sampan.network.service import NetworkService
 
 TAG = f"st{os.getpid() % 100000}"
@@ -58,6 +59,26 @@ class Arena:
 
     def new_service(self):
         return NetworkService(documents=self.documents, settings=self.settings)
+
+    async def start_anew(self, **settings):
+        """Start the next daemon's service, with these settings changed; the last one is closed."""
+        self.settings = replace(self.settings, **settings)
+        self.service = self.new_service()
+        await self.service.start()
+
+    async def restart(self, *restored, **options):
+        """Replace the service, and restore (container, endpoint, ports) with these options."""
+        await self.service.close()
+        await self.start_anew()
+        for container_id, endpoint, ports in restored:
+            await self.service.restore(container_id, [endpoint], ports, **options)
+        await self.service.finish_restore()
+
+    async def join(self, container_id, network, **request):
+        """Connect a new sandbox to the network."""
+        await self.service.create_sandbox(container_id)
+        asked = EndpointRequest(network.id, **request)
+        return await self.service.join(container_id, container_id[:3], asked)
 
     def sandbox(self, container_id: str) -> Path:
         return self.settings.netns_root / container_id
@@ -186,3 +207,10 @@ def outside(tmp_path):
     made = Outside(tmp_path)
     yield made
     made.remove()
+
+
+@pytest.fixture
+def no_networks_left(engine):
+    yield
+    engine.remove_containers()
+    engine.docker("network", "prune", "-f")

@@ -17,7 +17,7 @@ async def network_with(arena, *, icc="true", **rules):
     pools = (Pool("10.213.99.0/24"),)
     made = await arena.service.create(NetworkSpec("n", pools=pools, options={OPTION_ICC: icc}))
     if rules:
-        wanted = replace(bridge.firewall_rules(made), **rules)
+        wanted = replace(bridge.describe_bridge_rules(made), **rules)
         await arena.service._call(arena.service._parts.firewall.add_bridge, wanted)
 
 

@@ -4,15 +4,8 @@ import pytest
 
 from integration.harness import BUSYBOX, Engine
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("no_networks_left")]
 PREFIX = "com.docker.network"
-
-
-@pytest.fixture(autouse=True)
-def no_networks_left(engine: Engine):
-    yield
-    engine.remove_containers()
-    engine.docker("network", "prune", "-f")
 
 
 def run(engine, network, *command):

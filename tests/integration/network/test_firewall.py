@@ -19,7 +19,7 @@ TABLE = "sampan_firewall"
 @pytest.fixture
 def nft():
     """The test runs in a namespace of its own."""
-    with namespaces.entered_new(), NftTwin() as made:
+    with namespaces.enter_new_netns(), NftTwin() as made:
         yield made
 
 

@@ -8,7 +8,6 @@ import pytest
 from integration.network.conftest import Outside
 from integration.network.test_service import A, joined, published
 from programs import program
-from sampan.lib.dataclass import replace
 from sampan.linux import nfchains, nfmessages
 from sampan.linux.nft import Nft
 from sampan.linux.nftwin import NftTwin
@@ -178,19 +177,14 @@ async def test_a_client_that_the_administrator_shut_out_stays_out(arena, outside
     """FORWARD drops, as ufw leaves it; then a network is made, then the daemon starts anew."""
     await arena.service.close(remove=True)
     tool("-P", "FORWARD", "DROP")
-    arena.service = arena.new_service()
-    await arena.service.start()
+    await arena.start_anew()
     endpoint, (port,) = await published(arena, A, PortRequest("tcp", 80))
     server = arena.listen(arena.sandbox(A), 80)
     arena.reaches(outside.path, (outside.router, port.host_port), server)
     tool("-A", "DOCKER-USER", "-s", outside.address, "-j", "REJECT")
     await arena.service.create(NetworkSpec("n", pools=(Pool("10.213.99.0/24"),)))
     assert not is_open(arena, outside.path, outside.router, port.host_port)
-    await arena.service.close()
-    arena.service = arena.new_service()
-    await arena.service.start()
-    await arena.service.restore(A, [endpoint], [port])
-    await arena.service.finish_restore()
+    await arena.restart((A, endpoint, [port]))
     assert not is_open(arena, outside.path, outside.router, port.host_port)
     arena.reaches(lan.path, (lan.router, port.host_port), server)
 
@@ -211,8 +205,7 @@ async def test_whoever_switches_forwarding_on_closes_it_for_others(arena, outsid
     for path in (FORWARDING, FORWARDING6):
         write_sysctl(path, "0")
     for _ in range(2):  # a restart keeps it closed
-        arena.service = arena.new_service()
-        await arena.service.start()
+        await arena.start_anew()
         assert read_sysctl(FORWARDING) == "1"
         assert not is_open(arena, outside.path, lan.address)
         if read_sysctl(FORWARDING6) == "0":
@@ -225,8 +218,7 @@ async def test_whoever_switches_forwarding_on_closes_it_for_others(arena, outsid
         await arena.service.close()
     tool("-I", "DOCKER-USER", "-i", "nosuch", "-j", "ACCEPT")
     tool("-P", "FORWARD", "ACCEPT")  # the administrator wants a router
-    arena.service = arena.new_service()
-    await arena.service.start()
+    await arena.start_anew()
     arena.reaches(outside.path, (lan.address, 80), server)
 
 
@@ -234,9 +226,7 @@ async def test_the_host_stays_open_for_others_where_that_is_asked(arena, outside
     server = arena.listen(lan.path, 80)
     await arena.service.close(remove=True)
     write_sysctl(FORWARDING, "0")
-    arena.settings = replace(arena.settings, ip_forward_no_drop=True)
-    arena.service = arena.new_service()
-    await arena.service.start()
+    await arena.start_anew(ip_forward_no_drop=True)
     assert read_sysctl(FORWARDING) == "1"
     arena.reaches(outside.path, (lan.address, 80), server)
 
@@ -246,8 +236,7 @@ async def test_a_router_stays_one(arena, outside, lan):
     await arena.service.close(remove=True)
     write_sysctl(FORWARDING, "1")
     tool("-P", "FORWARD", "ACCEPT")
-    arena.service = arena.new_service()
-    await arena.service.start()
+    await arena.start_anew()
     arena.reaches(outside.path, (lan.address, 80), server)
 
 

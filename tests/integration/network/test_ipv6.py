@@ -33,12 +33,6 @@ async def dual(arena, name="six", subnet="fd00:214::/64", **asked):
     return await arena.service.create(spec)
 
 
-async def joined(arena, container_id, network, **request):
-    await arena.service.create_sandbox(container_id)
-    asked = EndpointRequest(network.id, **request)
-    return await arena.service.join(container_id, container_id[:3], asked)
-
-
 def twins(arena) -> bool:
     with Nft() as nft:
         tables = [entry["table"] for entry in nft.list("tables ip6")]
@@ -47,7 +41,7 @@ def twins(arena) -> bool:
 
 async def test_twin_of_all_addresses_has_the_same_port(arena, outside):
     network = await dual(arena)
-    endpoint = await joined(arena, A, network)
+    endpoint = await arena.join(A, network)
     four, six = await arena.service.publish(A, endpoint, TCP)
     assert (four.host_ip, six.host_ip) == ("0.0.0.0", "::")
     assert four.host_port == six.host_port
@@ -59,16 +53,16 @@ async def test_twin_of_all_addresses_has_the_same_port(arena, outside):
 
 
 async def test_only_ipv4_where_the_request_or_the_network_says_so(arena):
-    endpoint = await joined(arena, A, await dual(arena))
+    endpoint = await arena.join(A, await dual(arena))
     asked = PortRequest("tcp", 80, host_ip="0.0.0.0")
     assert len(await arena.service.publish(A, endpoint, [asked])) == 1
     local = await dual(arena, "l", "fd00:215::/64", options={OPTION_HOST_IP: "127.0.0.1"})
-    (port,) = await arena.service.publish(B, await joined(arena, B, local), TCP)
+    (port,) = await arena.service.publish(B, await arena.join(B, local), TCP)
     assert port.host_ip == "127.0.0.1"
 
 
 async def test_clients_on_the_hosts_own_loopback_are_relayed(arena):
-    endpoint = await joined(arena, A, await dual(arena))
+    endpoint = await arena.join(A, await dual(arena))
     _, six = await arena.service.publish(A, endpoint, TCP)
     await greets(arena, "::", six.host_port)
 
@@ -77,7 +71,7 @@ async def test_clients_of_the_hosts_link_local_address_are_relayed(arena, outsid
     with Netlink() as netlink:
         index = netlink.get_link(outside.interface).index
         netlink.execute(rtroutes.add_address(index, IPv6Interface("fe80::77/64")))
-    _, six = await arena.service.publish(A, await joined(arena, A, await dual(arena)), TCP)
+    _, six = await arena.service.publish(A, await arena.join(A, await dual(arena)), TCP)
     await greets(arena, "::", six.host_port, f"fe80::77%{index}")
 
 
@@ -107,7 +101,7 @@ async def greets(arena, address, port, host="::1"):
 
 
 async def test_named_ipv6_address_for_a_container_that_has_only_ipv4(arena):
-    endpoint = await joined(arena, A, await arena.service.get("bridge"))
+    endpoint = await arena.join(A, await arena.service.get("bridge"))
     (port,) = await arena.service.publish(A, endpoint, [PortRequest("tcp", 80, host_ip="::1")])
     assert port.host_ip == "::1"
     await greets(arena, "0.0.0.0", port.host_port)
@@ -122,7 +116,7 @@ async def test_named_ipv6_address_for_a_container_that_has_only_ipv4(arena):
 
 
 async def test_ipv4_containers_answer_on_all_addresses_of_the_host(arena):
-    endpoint = await joined(arena, A, await arena.service.get("bridge"))
+    endpoint = await arena.join(A, await arena.service.get("bridge"))
     requests = [PortRequest("tcp", 80), PortRequest("udp", 53)]
     ports = await arena.service.publish(A, endpoint, requests)
     assert [(port.proto, port.host_ip) for port in ports] == [
@@ -141,19 +135,18 @@ async def test_ipv4_containers_answer_on_all_addresses_of_the_host(arena):
 
 async def test_a_host_without_ipv6_publishes_on_ipv4_alone(arena):
     write_sysctl("net/ipv6/conf/all/disable_ipv6", "1")
-    endpoint = await joined(arena, A, await arena.service.get("bridge"))
+    endpoint = await arena.join(A, await arena.service.get("bridge"))
     assert len(await arena.service.publish(A, endpoint, TCP)) == 1
 
 
 async def test_relay_comes_back_with_the_next_daemon(arena):
-    endpoint = await joined(arena, A, await dual(arena))
+    endpoint = await arena.join(A, await dual(arena))
     ports = await arena.service.publish(A, endpoint, TCP)
     await arena.service.close()
     server = arena.listen(arena.sandbox(A), 80, "::")
     arena.reaches(None, ("fd00:214::1", ports[1].host_port), server)  # rules need no daemon
     server.close()
-    arena.service = arena.new_service()
-    await arena.service.start()
+    await arena.start_anew()
     await arena.service.restore(A, [endpoint], ports)
     await arena.service.finish_restore()
     await greets(arena, "::", ports[1].host_port)
@@ -163,7 +156,7 @@ async def test_udp_flows_go_to_the_present_container(arena):
     network = await dual(arena)
     request = PortRequest("udp", 53, host_ip="fd00:214::1", host_port=5353)
     for container_id in (A, B):
-        endpoint = await joined(arena, container_id, network)
+        endpoint = await arena.join(container_id, network)
         await arena.service.publish(container_id, endpoint, [request])
         path = arena.sandbox(container_id)
         server = arena.socket_in(path, socket.SOCK_DGRAM, socket.AF_INET6)
@@ -178,10 +171,10 @@ async def test_udp_flows_go_to_the_present_container(arena):
 
 async def test_the_way_out_is_masqueraded_unless_switched_off(arena, outside):
     server = arena.listen(outside.path, 7000, "::")
-    endpoint = await joined(arena, A, await dual(arena))
+    endpoint = await arena.join(A, await dual(arena))
     assert arena.reaches(arena.sandbox(A), (outside.address6, 7000), server) == outside.router6
     plain = await dual(arena, "plain", "fd00:215::/64", options={OPTION_MASQUERADE: "false"})
-    routed = await joined(arena, B, plain)
+    routed = await arena.join(B, plain)
     assert arena.reaches(arena.sandbox(B), (outside.address6, 7000), server) == routed.ipv6
     assert endpoint.ipv6 == "fd00:214::2"
 
@@ -192,9 +185,8 @@ async def test_a_network_reaches_the_world_from_the_first_start_after_a_boot(are
     write_sysctl("net/ipv6/conf/all/forwarding", "0")
     with Nft() as nft:
         nft.run("delete table ip6 filter")
-    arena.service = arena.new_service()
-    await arena.service.start()
-    endpoint = await joined(arena, A, network)
+    await arena.start_anew()
+    endpoint = await arena.join(A, network)
     server = arena.listen(outside.path, 7000, "::")
     arena.reaches(arena.sandbox(A), (outside.address6, 7000), server)
     _, six = await arena.service.publish(A, endpoint, TCP)
@@ -203,8 +195,8 @@ async def test_a_network_reaches_the_world_from_the_first_start_after_a_boot(are
 
 
 async def test_networks_and_unpublished_ports_are_closed(arena, outside):
-    there = await joined(arena, B, await dual(arena))
-    await joined(arena, A, await dual(arena, "other", "fd00:215::/64"))
+    there = await arena.join(B, await dual(arena))
+    await arena.join(A, await dual(arena, "other", "fd00:215::/64"))
     server = arena.listen(arena.sandbox(B), 80, "::")
     assert arena.reaches(None, (there.ipv6, 80), server) == "fd00:214::1"
     for path in (arena.sandbox(A), outside.path):
@@ -217,7 +209,7 @@ async def test_networks_and_unpublished_ports_are_closed(arena, outside):
 async def test_table_is_there_while_a_network_needs_it_and_comes_back_after_a_flush(arena):
     assert not twins(arena)
     network = await dual(arena)
-    endpoint = await joined(arena, A, network)
+    endpoint = await arena.join(A, network)
     _, six = await arena.service.publish(A, endpoint, TCP)
     with Nft() as nft:
         nft.run(f"delete table ip6 {arena.settings.table_name}")
@@ -237,7 +229,7 @@ async def appear(arena):
 
 async def test_network_without_ipv4(arena, outside):
     spec = NetworkSpec("n", enable_ipv4=False, enable_ipv6=True, pools=(Pool("fd00:214::/64"),))
-    endpoint = await joined(arena, A, await arena.service.create(spec))
+    endpoint = await arena.join(A, await arena.service.create(spec))
     assert (endpoint.ipv4, endpoint.ipv6) == ("", "fd00:214::2")
     (port,) = await arena.service.publish(A, endpoint, TCP)
     server = arena.listen(arena.sandbox(A), 80, "::")
@@ -248,10 +240,10 @@ async def test_subnet_without_ipv6_is_kept_and_not_used(arena):
     network = await arena.service.create(NetworkSpec("n", pools=(Pool("fd00:214::/64"),)))
     assert not network.enable_ipv6
     assert [pool.subnet for pool in network.pools][1:] == ["fd00:214::/64"]
-    assert (await joined(arena, A, network)).ipv6 == ""
-    assert (await joined(arena, B, network, ipv6="fd00:214::9")).ipv6 == ""
+    assert (await arena.join(A, network)).ipv6 == ""
+    assert (await arena.join(B, network, ipv6="fd00:214::9")).ipv6 == ""
     with pytest.raises(InvalidArgument, match="no configured subnet contains IP address"):
-        await joined(arena, "c" * 64, network, ipv6="fd00:215::9")
+        await arena.join("c" * 64, network, ipv6="fd00:215::9")
 
 
 async def test_default_bridge_keeps_its_chosen_subnet(arena):
@@ -259,16 +251,13 @@ async def test_default_bridge_keeps_its_chosen_subnet(arena):
     arena.settings = replace(arena.settings, ipv6=True)
     subnets = set()
     for _ in range(2):
-        arena.service = arena.new_service()
-        await arena.service.start()
+        await arena.start_anew()
         bridge = await arena.service.get("bridge")
         subnets.add(bridge.pools[1].subnet)
         await arena.service.close()
     assert len(subnets) == 1
-    arena.settings = replace(arena.settings, fixed_cidr_v6="fd00:214::/64")
-    arena.service = arena.new_service()
-    await arena.service.start()
-    assert (await joined(arena, A, await arena.service.get("bridge"))).ipv6 == "fd00:214::2"
+    await arena.start_anew(fixed_cidr_v6="fd00:214::/64")
+    assert (await arena.join(A, await arena.service.get("bridge"))).ipv6 == "fd00:214::2"
 
 
 async def test_each_ip_version_goes_its_own_way_out(arena):
@@ -280,7 +269,7 @@ async def test_each_ip_version_goes_its_own_way_out(arena):
     four = await arena.service.create(NetworkSpec("a", pools=(Pool("10.214.8.0/24"),)))
     only_six = {"enable_ipv4": False, "enable_ipv6": True}
     six = await arena.service.create(NetworkSpec("b", pools=(Pool("fd00:214::/64"),), **only_six))
-    await joined(arena, A, four)
+    await arena.join(A, four)
     await arena.service.join(A, "a", EndpointRequest(six.id))
     assert ways() == ["10.214.8.1", "fd00:214::1"]
     await arena.service.leave(A, six.id)

@@ -60,12 +60,6 @@ async def create(arena, name="i", subnet="10.217.0.0/24", **options):
     return await arena.service.create(spec)
 
 
-async def joined(arena, container_id, network, **request):
-    await arena.service.create_sandbox(container_id)
-    asked = EndpointRequest(network.id, **request)
-    return await arena.service.join(container_id, container_id[:3], asked)
-
-
 def routes_in(path):
     with namespaces.entered_path(path), Netlink() as inside:
         return [
@@ -84,11 +78,11 @@ async def test_containers_on_one_parent_reach_each_other(arena, lan, kernel_has_
     network = await create(arena, **{OPTION_PARENT: lan, OPTION_IPVLAN_MODE: mode})
     if not kernel_has_it:
         with pytest.raises(Unsupported, match="failed to create the ipvlan port"):
-            await joined(arena, A, network, ipv4="10.217.0.9")
+            await arena.join(A, network, ipv4="10.217.0.9")
         with pytest.raises(Unsupported):  # the address is free again
-            await joined(arena, A, network, ipv4="10.217.0.9")
+            await arena.join(A, network, ipv4="10.217.0.9")
     else:
-        first, second = [await joined(arena, one, network) for one in (A, B)]
+        first, second = [await arena.join(one, network) for one in (A, B)]
         assert (first.ipv4, first.mac, first.driver) == ("10.217.0.2", "", "ipvlan")
         server = arena.listen(arena.sandbox(B), 7000)
         assert arena.reaches(arena.sandbox(A), (second.ipv4, 7000), server) == first.ipv4
@@ -137,7 +131,7 @@ async def test_refused(arena, options, said):
 async def test_a_mac_of_ones_own_is_refused(arena, lan):
     network = await create(arena, **{OPTION_PARENT: lan})
     with pytest.raises(InvalidArgument, match="do not support custom mac address"):
-        await joined(arena, A, network, mac="02:00:00:00:00:01")
+        await arena.join(A, network, mac="02:00:00:00:00:01")
 
 
 async def test_a_way_out_needs_no_gateway(arena):

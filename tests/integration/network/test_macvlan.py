@@ -40,12 +40,6 @@ async def create(arena, name="m", subnet="10.215.0.0/24", gateway="", **options)
     return await arena.service.create(spec)
 
 
-async def joined(arena, container_id, network, **request):
-    await arena.service.create_sandbox(container_id)
-    asked = EndpointRequest(network.id, **request)
-    return await arena.service.join(container_id, container_id[:3], asked)
-
-
 def exists(name):
     with Netlink() as netlink:
         return netlink.find_link(name) is not None
@@ -53,7 +47,7 @@ def exists(name):
 
 async def test_containers_on_one_parent_reach_each_other(arena, lan):
     network = await create(arena, gateway="10.215.0.1", **{OPTION_PARENT: lan})
-    first, second = [await joined(arena, one, network) for one in (A, B)]
+    first, second = [await arena.join(one, network) for one in (A, B)]
     assert (first.ipv4, first.gateway, first.driver) == ("10.215.0.2", "10.215.0.1", "macvlan")
     assert first.mac == "02:42:0a:d7:00:02"
     server = arena.listen(arena.sandbox(B), 7000)
@@ -74,7 +68,7 @@ async def test_containers_on_one_parent_reach_each_other(arena, lan):
 
 async def test_without_a_gateway_every_address_is_the_containers(arena, lan):
     network = await create(arena, **{OPTION_PARENT: lan})
-    first = await joined(arena, A, network)
+    first = await arena.join(A, network)
     assert (first.ipv4, first.gateway) == ("10.215.0.1", "")
     assert arena.service._controller.view(A).forwards  # names outside resolve all the same
 
@@ -82,14 +76,14 @@ async def test_without_a_gateway_every_address_is_the_containers(arena, lan):
 async def test_static_address_serves_the_next_container_at_once(arena, lan):
     network = await create(arena, **{OPTION_PARENT: lan})
     for _ in range(3):
-        assert (await joined(arena, A, network, ipv4="10.215.0.9")).ipv4 == "10.215.0.9"
+        assert (await arena.join(A, network, ipv4="10.215.0.9")).ipv4 == "10.215.0.9"
         await arena.service.destroy_sandbox(A)
 
 
 async def test_without_a_parent_the_network_is_alone(arena):
     network = await create(arena)
     assert network.bridge_name == f"dm-{network.id[:12]}"
-    first, second = [await joined(arena, one, network) for one in (A, B)]
+    first, second = [await arena.join(one, network) for one in (A, B)]
     assert (first.gateway, network.internal) == ("", False)
     server = arena.listen(arena.sandbox(B), 7000)
     assert arena.reaches(arena.sandbox(A), (second.ipv4, 7000), server) == first.ipv4
@@ -101,20 +95,16 @@ async def test_without_a_parent_the_network_is_alone(arena):
 
 async def test_endpoints_survive_a_restart(arena, lan):
     network = await create(arena, **{OPTION_PARENT: lan})
-    endpoint = await joined(arena, A, network)
-    await arena.service.close()
-    arena.service = arena.new_service()
-    await arena.service.start()
-    await arena.service.restore(A, [endpoint], ())
-    await arena.service.finish_restore()
-    assert (await joined(arena, B, network)).ipv4 == "10.215.0.2"
+    endpoint = await arena.join(A, network)
+    await arena.restart((A, endpoint, ()))
+    assert (await arena.join(B, network)).ipv4 == "10.215.0.2"
     server = arena.listen(arena.sandbox(A), 80)
     arena.reaches(arena.sandbox(B), (endpoint.ipv4, 80), server)
 
 
 async def test_second_interface_beside_a_bridge(arena, lan):
     network = await create(arena, **{OPTION_PARENT: lan, OPTION_IFACE_PREFIX: "lan"})
-    bridge = await joined(arena, A, await arena.service.get("bridge"))
+    bridge = await arena.join(A, await arena.service.get("bridge"))
     second = await arena.service.join(A, "a", EndpointRequest(network.id, gw_priority=-1))
     assert (bridge.interface, second.interface) == ("eth0", "lan0")
 
@@ -124,8 +114,8 @@ async def test_ipv6_on_the_lan(arena, lan):
     options = {OPTION_PARENT: lan}
     spec = NetworkSpec("m", driver="macvlan", enable_ipv6=True, pools=(pool,), options=options)
     network = await arena.service.create(spec)
-    await joined(arena, A, network)
-    other = await joined(arena, B, network)
+    await arena.join(A, network)
+    other = await arena.join(B, network)
     server = arena.listen(arena.sandbox(B), 80, "::")
     arena.reaches(arena.sandbox(A), (other.ipv6, 80), server)
 

@@ -7,14 +7,7 @@ import pytest
 
 from integration.harness import BUSYBOX, Engine
 
-pytestmark = pytest.mark.integration
-
-
-@pytest.fixture(autouse=True)
-def no_networks_left(engine: Engine):
-    yield
-    engine.remove_containers()
-    engine.docker("network", "prune", "-f")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("no_networks_left")]
 
 
 def create(engine, name, *networks, mode="", version="1.51"):

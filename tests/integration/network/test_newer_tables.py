@@ -25,22 +25,13 @@ def add_unreadable_set():
     notes += note(3, note(0, struct.pack("=I", 4)) + note(1, b""))
     words = pack_text(1, "foreign") + pack_text(2, "newer") + nf.be32(4, 7) + nf.be32(5, 4)
     words += nf.be32(10, 1) + attr(13, notes)
-    made = nf.Message(nf.NEW_SET, nf.FAMILIES["ip"], words, CREATE)
+    made = nf.NftMessage(nf.NEW_SET, nf.FAMILIES["ip"], words, CREATE)
     nf.commit([nfchains.add_table("ip", "foreign"), made])
 
 
 def remove_it():
     """The arena looks round with libnftables."""
     nf.commit([nfchains.delete_table("ip", "foreign")])
-
-
-async def restart(arena, *restored):
-    await arena.service.close()
-    arena.service = arena.new_service()
-    await arena.service.start()
-    for container_id, endpoint, ports in restored:
-        await arena.service.restore(container_id, [endpoint], ports, sees_rules=True)
-    await arena.service.finish_restore()
 
 
 async def test_networks_and_ports_work_beside_them(arena, outside):
@@ -50,7 +41,7 @@ async def test_networks_and_ports_work_beside_them(arena, outside):
     endpoint, (port,) = await published(arena, A, PortRequest("tcp", 80))
     server = arena.listen(arena.sandbox(A), 80)
     arena.reaches(outside.path, (outside.router, port.host_port), server)
-    await restart(arena, (A, endpoint, [port]))
+    await arena.restart((A, endpoint, [port]), sees_rules=True)
     arena.reaches(outside.path, (outside.router, port.host_port), server)
     assert tool("-S", "FORWARD")[1] == JUMPS[0]
     remove_it()
@@ -63,5 +54,5 @@ async def test_names_resolve_in_a_container_that_has_them(arena):
         add_unreadable_set()
     web = await member(arena, B, "web", network)
     asking = await arena.service.join(A, "asking", EndpointRequest(network.id))
-    await restart(arena, (A, asking, ()), (B, web, ()))
+    await arena.restart((A, asking, ()), (B, web, ()), sees_rules=True)
     assert parse(await ask(arena, A, "web")) == (0, {web.ipv4})

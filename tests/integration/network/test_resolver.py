@@ -223,11 +223,7 @@ async def test_explicit_servers_are_asked_from_the_sandbox(arena, internal):
 
 async def test_resolution_is_back_after_a_restart_of_the_daemon(arena, network):
     first = await member(arena, A, "web", network)
-    await arena.service.close()
-    arena.service = arena.new_service()
-    await arena.service.start()
-    await arena.service.restore(A, [first], ())
-    await arena.service.finish_restore()
+    await arena.restart((A, first, ()))
     assert parse(await ask(arena, A, "web")) == (0, {first.ipv4})
 
 

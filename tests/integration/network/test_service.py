@@ -12,7 +12,7 @@ from sampan.lib.dataclass import replace
 from sampan.linux import mounts
 from sampan.linux.nft import Nft
 from sampan.network.model import EndpointRequest, PortRequest
-from sampan.network.ports.portmap import PortAllocated, PortsExhausted, PortTaken
+from sampan.network.ports.portmap import HostPortsExhausted, PortAllocated, PortTaken
 from sampan.network.service import NetworkService
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
@@ -145,7 +145,7 @@ async def test_second_container_cannot_have_the_same_port(arena):
     await arena.service.unpublish(A)
     assert await arena.service.publish(B, endpoint, [again])
     port_range = PortRequest("tcp", 80, "127.0.0.1", port.host_port, port.host_port)
-    with pytest.raises(PortsExhausted, match="all ports are allocated"):
+    with pytest.raises(HostPortsExhausted, match="all ports are allocated"):
         await arena.service.publish(B, endpoint, [port_range])
 
 
@@ -204,8 +204,7 @@ async def test_everything_works_while_the_daemon_is_away_and_after(arena):
     server = arena.listen(arena.sandbox(A), 80)
     await arena.service.close()
     arena.reaches(None, ("127.0.0.1", ports[0].host_port), server)
-    arena.service = arena.new_service()
-    await arena.service.start()
+    await arena.start_anew()
     arena.reaches(None, ("127.0.0.1", ports[0].host_port), server)
     stray = arena.sandbox("e" * 64)
     stray.touch()
@@ -221,10 +220,7 @@ async def test_everything_works_while_the_daemon_is_away_and_after(arena):
 
 async def test_stale_rules_are_gone_after_a_restart(arena):
     _, (port,) = await published(arena, A, PortRequest("tcp", 80))
-    await arena.service.close()
-    arena.service = arena.new_service()
-    await arena.service.start()
-    await arena.service.finish_restore()
+    await arena.restart()
     with Nft() as nft:
         (found,) = nft.list(f"map ip {arena.settings.table_name} ports")
     assert "elem" not in found["map"]
@@ -253,8 +249,7 @@ async def test_new_ports_work_before_the_restore_is_finished(arena):
     endpoint, (old,) = await published(arena, A, PortRequest("tcp", 80))
     server_of_old = arena.listen(arena.sandbox(A), 80)
     await arena.service.close()
-    arena.service = arena.new_service()
-    await arena.service.start()
+    await arena.start_anew()
     await arena.service.restore(A, [endpoint], [old])
     _, (new,) = await published(arena, B, PortRequest("tcp", 80, "", old.host_port + 1))
     server = arena.listen(arena.sandbox(B), 80)

@@ -6,7 +6,6 @@ import subprocess
 import pytest
 
 from sampan.errors import AlreadyExists, Denied, InvalidArgument
-from sampan.lib.dataclass import replace
 from sampan.linux import namespaces, rtmessages
 from sampan.linux.netlink import Netlink
 from sampan.network.model import (
@@ -85,9 +84,7 @@ async def test_an_interface_that_is_no_bridge_stays_the_hosts(arena):
 async def test_default_bridge_has_the_range_and_the_gateway_of_the_settings(arena):
     await arena.service.close(remove=True)
     gateway = "10.214.9.66"
-    arena.settings = replace(arena.settings, fixed_cidr="10.214.9.64/26", default_gateway=gateway)
-    arena.service = arena.new_service()
-    await arena.service.start()
+    await arena.start_anew(fixed_cidr="10.214.9.64/26", default_gateway=gateway)
     await sandboxed(arena, A)
     joined = await join(arena, A, await arena.service.get("bridge"))
     assert (joined.ipv4, joined.gateway) == ("10.214.9.67", gateway)
@@ -214,9 +211,9 @@ async def test_second_network_of_a_running_container(arena):
 async def test_leaving_twice_says_not_connected(arena):
     network = await arena.service.create(NetworkSpec("n"))
     await sandboxed(arena, A)
-    from sampan.network.controller import NotConnected
+    from sampan.network.controller import EndpointMissing
 
-    with pytest.raises(NotConnected, match="is not connected to network n"):
+    with pytest.raises(EndpointMissing, match="is not connected to network n"):
         await arena.service.leave(A, network.id)
 
 
@@ -242,8 +239,7 @@ async def test_networks_survive_a_restart_and_lost_bridges_are_made_again(arena)
     await arena.service.close()
     with Netlink() as netlink:
         netlink.execute(rtmessages.delete_link(netlink.get_link(network.bridge_name).index))
-    arena.service = arena.new_service()
-    await arena.service.start()
+    await arena.start_anew()
     assert await arena.service.get("n") == network
     await arena.service.restore(A, [endpoint], ())
     await arena.service.finish_restore()

@@ -49,8 +49,7 @@ async def test_nodes_move_the_name_server_to_an_address_that_pods_reach(arena):
         client = ask(arena, node.gateway)
         assert parse(await asyncio.to_thread(client.recv, 4096)) == (0, {db.ipv4})
         await arena.service.close()
-        arena.service = arena.new_service()
-        await arena.service.start()
+        await arena.start_anew()
         for container_id, endpoint in ((A, node), (B, db)):
             await arena.service.restore(container_id, [endpoint], (), sees_rules=True)
         await arena.service.finish_restore()

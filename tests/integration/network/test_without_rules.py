@@ -7,7 +7,6 @@ import pytest
 
 from integration.network.test_service import A, joined, published
 from sampan.errors import Unsupported
-from sampan.lib.dataclass import replace
 from sampan.linux.nft import Nft
 from sampan.linux.sysctl import read_sysctl
 from sampan.network.model import PortRequest
@@ -17,9 +16,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 async def come_back(arena, **settings):
     await arena.service.close()
-    arena.settings = replace(arena.settings, **settings)
-    arena.service = arena.new_service()
-    await arena.service.start()
+    await arena.start_anew(**settings)
 
 
 async def heard(arena, path, target, server, kind=socket.SOCK_STREAM):

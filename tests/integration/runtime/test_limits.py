@@ -6,7 +6,7 @@ import pytest
 
 from integration.runtime.conftest import collect
 from sampan.linux.cgroup_stats import read_stats
-from sampan.linux.cgroups import Limits, own_procs_file
+from sampan.linux.cgroups import Limits, find_own_procs_file
 from sampan.runtime.warmth import rejoin
 from sampan.wire.containers import HostSettings, Ulimit
 from sampan.wire.stdcopy import Demultiplexer
@@ -94,7 +94,7 @@ def test_a_read_only_root_with_masked_paths(bench, run):
 
 def test_rejoining_the_own_group_changes_nothing(layout):
     before = Path("/proc/self/cgroup").read_text()
-    procs_file = own_procs_file(layout)
+    procs_file = find_own_procs_file(layout)
     assert procs_file is not None
     rejoin(procs_file)
     assert Path("/proc/self/cgroup").read_text() == before

@@ -8,9 +8,9 @@ from sampan.linux.cgroups import (
     DeviceLimit,
     Limits,
     Version,
+    convert_cpu_shares,
     join_group,
-    shares_to_weight,
-    v1_settings,
+    render_v1_settings,
     v2_settings,
 )
 
@@ -68,7 +68,7 @@ def test_version_two_counts_swap_alone():
 
 def test_version_one_takes_them_as_they_are():
     limits = Limits(memory_bytes=100, memory_swap_bytes=250, cpu_shares=5, cpuset_cpus="0")
-    assert v1_settings(limits) == {
+    assert render_v1_settings(limits) == {
         "memory.limit_in_bytes": "100",
         "memory.memsw.limit_in_bytes": "250",
         "cpu.shares": "5",
@@ -96,7 +96,7 @@ def test_a_group_is_never_outside_of_the_hierarchies(parent, group):
     ("shares", "weight"), [(1, 1), (2, 1), (512, 59), (1024, 100), (262144, 10000)]
 )
 def test_shares_become_weights(shares, weight):
-    assert shares_to_weight(shares) == weight
+    assert convert_cpu_shares(shares) == weight
 
 
 def written(folder: Path) -> dict[str, str]:

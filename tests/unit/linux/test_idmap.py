@@ -23,7 +23,7 @@ def test_groups_are_counted_up_to_the_first_gap():
 
 def test_a_process_tells_its_map(tmp_path):
     (tmp_path / "7").mkdir()
-    (tmp_path / "7/uid_map").write_text(idmap.lines(IDS.uids))
+    (tmp_path / "7/uid_map").write_text(idmap.format_ranges(IDS.uids))
     (tmp_path / "7/gid_map").write_text("         0     200000      65536\n")
     assert idmap.read(7, tmp_path) == IDS
 

@@ -3,10 +3,10 @@ import pytest
 from sampan.linux.cgroups import CgroupLayout, Version
 from sampan.linux.scopes import (
     find_obstacle,
-    group_named,
+    format_cgroups_path,
     is_scope,
     is_slice,
-    runtime_name,
+    parse_cgroups_path,
     scope_path,
 )
 
@@ -25,8 +25,8 @@ def test_a_scope_lies_where_its_slice_says(slice_name, path):
     assert is_slice(slice_name)
     assert scope_path(slice_name, "1f") == path
     assert is_scope(path)
-    assert runtime_name(path) == f"{slice_name}:docker:1f"
-    assert group_named(f"{slice_name}:docker:1f") == path
+    assert format_cgroups_path(path) == f"{slice_name}:docker:1f"
+    assert parse_cgroups_path(f"{slice_name}:docker:1f") == path
 
 
 @pytest.mark.parametrize("parent", ["", "web", "/web.slice", "a/b.slice", "a--b.slice", ".slice"])
@@ -37,8 +37,8 @@ def test_other_parents_are_paths(parent):
 @pytest.mark.parametrize("path", ["/sampan/1f", "/web.slice/1f"])
 def test_a_group_of_the_engine_is_called_by_its_path(path):
     assert not is_scope(path)
-    assert runtime_name(path) == path
-    assert group_named(path) == path
+    assert format_cgroups_path(path) == path
+    assert parse_cgroups_path(path) == path
 
 
 def test_systemd_must_run_and_be_reached(tmp_path):

@@ -71,7 +71,7 @@ class Pipeline:
         deadline = time.monotonic() + 25
         while not condition():
             assert time.monotonic() < deadline, self.reports
-            self.loop.later(0.01, lambda: setattr(self.loop, "running", False))
+            self.loop.call_later(0.01, lambda: setattr(self.loop, "running", False))
             self.loop.running = True
             self.loop.run()
 

@@ -4,7 +4,7 @@ from sampan.errors import InvalidArgument
 from sampan.logs.drivers import (
     DRIVERS,
     Buffering,
-    Rotation,
+    RotationSettings,
     buffering,
     check,
     check_defaults,
@@ -107,7 +107,7 @@ def test_the_daemons_own_options_may_be_completed_by_containers():
         check_defaults("gelf", {"tag": "x"})
 
 
-DEFAULT = Rotation(max_size_bytes=10_000_000, max_files=3, compress=True)
+DEFAULT = RotationSettings(max_size_bytes=10_000_000, max_files=3, compress=True)
 
 
 @pytest.mark.parametrize(
@@ -116,21 +116,25 @@ DEFAULT = Rotation(max_size_bytes=10_000_000, max_files=3, compress=True)
         ("json-file", {}, DEFAULT),
         ("json-file", {"tag": "x"}, DEFAULT),
         ("json-file", {"compress": "true"}, DEFAULT),
-        ("json-file", {"compress": "false"}, Rotation(max_size_bytes=10_000_000, max_files=3)),
-        ("json-file", {"max-size": "-1"}, Rotation()),
-        ("json-file", {"max-size": "-1", "max-file": "3"}, Rotation(max_files=3)),
-        ("json-file", {"max-size": "1m"}, Rotation(max_size_bytes=1_000_000)),
-        ("json-file", {"max-file": "1"}, Rotation(max_size_bytes=10_000_000)),
+        (
+            "json-file",
+            {"compress": "false"},
+            RotationSettings(max_size_bytes=10_000_000, max_files=3),
+        ),
+        ("json-file", {"max-size": "-1"}, RotationSettings()),
+        ("json-file", {"max-size": "-1", "max-file": "3"}, RotationSettings(max_files=3)),
+        ("json-file", {"max-size": "1m"}, RotationSettings(max_size_bytes=1_000_000)),
+        ("json-file", {"max-file": "1"}, RotationSettings(max_size_bytes=10_000_000)),
         (
             "json-file",
             {"max-size": "10k", "max-file": "3"},
-            Rotation(max_size_bytes=10_000, max_files=3, compress=True),
+            RotationSettings(max_size_bytes=10_000, max_files=3, compress=True),
         ),
-        ("local", {}, Rotation(max_size_bytes=20 << 20, max_files=5, compress=True)),
+        ("local", {}, RotationSettings(max_size_bytes=20 << 20, max_files=5, compress=True)),
         (
             "local",
             {"max-size": "1MB"},
-            Rotation(max_size_bytes=1_000_000, max_files=5, compress=True),
+            RotationSettings(max_size_bytes=1_000_000, max_files=5, compress=True),
         ),
     ],
 )
@@ -156,6 +160,6 @@ def test_all_but_the_journal_are_read_back_from_a_file_unless_the_cache_is_off()
     assert {name for name in DRIVERS if not writes_file(name)} == {"none", "journald"}
     assert not writes_file("syslog", {"cache-disabled": "true"})
     assert writes_file("json-file", {"cache-disabled": "true"})
-    assert rotation("syslog", {"cache-max-size": "1m", "cache-max-file": "2"}) == Rotation(
+    assert rotation("syslog", {"cache-max-size": "1m", "cache-max-file": "2"}) == RotationSettings(
         max_size_bytes=1_000_000, max_files=2, compress=True
     )

@@ -6,13 +6,13 @@ from sampan.errors import NotFound
 from sampan.lib.dataclass import replace
 from sampan.network.ipam import (
     REST_S,
-    Addresses,
     AddressInUse,
-    AddressPool,
+    NetworkAddresses,
     PoolExhausted,
+    SubnetAllocator,
     check_pool,
     choose_subnet,
-    first_address,
+    find_first_address,
 )
 from sampan.network.model import DEFAULT_ADDRESS_POOLS, Network, Pool
 
@@ -25,7 +25,7 @@ class Clock:
 
 
 def pool(subnet="10.0.0.0/29", **facts):
-    return AddressPool(ip_network(subnet), **facts)
+    return SubnetAllocator(ip_network(subnet), **facts)
 
 
 def test_addresses_count_up_and_leave_out_network_and_broadcast():
@@ -116,8 +116,8 @@ def test_subnet_is_the_first_that_overlaps_nothing():
 
 def test_default_gateway_is_first_of_range_or_subnet():
     subnet = ip_network("10.1.0.0/16")
-    assert str(first_address(subnet, None)) == "10.1.0.1"
-    assert str(first_address(subnet, ip_network("10.1.5.0/24"))) == "10.1.5.0"
+    assert str(find_first_address(subnet, None)) == "10.1.0.1"
+    assert str(find_first_address(subnet, ip_network("10.1.5.0/24"))) == "10.1.5.0"
 
 
 @pytest.mark.parametrize(
@@ -167,7 +167,7 @@ def test_ipv6_pools_are_not_looked_at_while_ipv6_is_off():
 
 def test_a_network_that_gets_another_subnet_keeps_what_is_in_use():
     network = Network("n", "n", "overlay", 0, pools=(Pool("10.9.0.0/24"), Pool("fd00:9::/64")))
-    addresses = Addresses()
+    addresses = NetworkAddresses()
     addresses.open(network)
     assert addresses.take("n", 4, "10.9.0.5") == "10.9.0.5/24"
     assert addresses.take("n", 6, "fd00:9::5") == ""

@@ -2,7 +2,7 @@ import pytest
 
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import replace
-from sampan.network.bridge.device import firewall_rules
+from sampan.network.bridge.device import describe_bridge_rules
 from sampan.network.model import (
     OPTION_ADVERTISE,
     OPTION_BRIDGE_NAME,
@@ -92,7 +92,7 @@ def test_source_addresses_and_trusted_interfaces_reach_the_rules():
         OPTION_TRUSTED_INTERFACES: "eth1::eth2",
     }
     check_options(NetworkSpec("n", options=options))
-    rules = firewall_rules(Network("i", "n", "bridge", 5, options=options))
+    rules = describe_bridge_rules(Network("i", "n", "bridge", 5, options=options))
     assert (rules.source, rules.source6, rules.trusted) == ("10.0.0.9", "fd00::9", ("eth1", "eth2"))
 
 

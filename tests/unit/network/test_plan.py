@@ -4,13 +4,13 @@ import pytest
 
 from sampan.errors import Denied, Internal, InvalidArgument, NotFound, Unavailable
 from sampan.lib.dataclass import replace
-from sampan.network.bridge.device import gateway_interfaces
+from sampan.network.bridge.device import list_gateway_addresses
 from sampan.network.endpoints import (
     check_request,
-    default_routes,
-    dns_names,
+    choose_interface_name,
     gateway_endpoint,
-    interface_name,
+    list_default_routes,
+    list_dns_names,
 )
 from sampan.network.model import (
     OPTION_BRIDGE_NAME,
@@ -128,8 +128,8 @@ DEFAULT = Network("i", "bridge", "bridge", 0, pools=(Pool("10.0.0.0/24"),))
 
 
 def test_names_are_unique_and_only_in_user_defined_networks():
-    assert dns_names(USER, "a" * 64, "web", ["x", "web"], "a" * 12) == ("web", "x", "a" * 12)
-    assert dns_names(DEFAULT, "a" * 64, "web", [], "") == ()
+    assert list_dns_names(USER, "a" * 64, "web", ["x", "web"], "a" * 12) == ("web", "x", "a" * 12)
+    assert list_dns_names(DEFAULT, "a" * 64, "web", [], "") == ()
 
 
 def test_all_reasons_against_a_request_are_told():
@@ -144,11 +144,11 @@ def test_lowest_free_interface_and_best_gateway():
     one = Endpoint("1", "n1", "b", interface="eth0", gateway="10.0.0.1")
     two = Endpoint("2", "n2", "a", interface="eth2", gateway="10.0.1.1")
     dead_end = Endpoint("3", "n3", "0", interface="eth3")
-    assert interface_name([one, two], USER, EndpointRequest("i")) == "eth1"
+    assert choose_interface_name([one, two], USER, EndpointRequest("i")) == "eth1"
     prefixed = replace(USER, options={OPTION_IFACE_PREFIX: "lan"})
-    assert interface_name([one, two], prefixed, EndpointRequest("i")) == "lan0"
+    assert choose_interface_name([one, two], prefixed, EndpointRequest("i")) == "lan0"
     named = EndpointRequest("i", driver_opts={OPTION_IFNAME: "wan"})
-    assert interface_name([one, two], prefixed, named) == "wan"
+    assert choose_interface_name([one, two], prefixed, named) == "wan"
     assert gateway_endpoint([one, two, dead_end]) is two
     preferred = Endpoint("4", "n4", "z", gateway="10.0.2.1", gw_priority=1)
     assert gateway_endpoint([one, two, preferred]) is preferred
@@ -158,19 +158,25 @@ def test_lowest_free_interface_and_best_gateway():
 def test_each_ip_version_goes_its_own_best_way():
     four = Endpoint("1", "n1", "a", interface="eth0", gateway="10.0.0.1")
     six = Endpoint("2", "n2", "b", interface="eth1", gateway6="fd00::1")
-    assert default_routes([six, four]) == {4: ("eth0", "10.0.0.1"), 6: ("eth1", "fd00::1")}
+    assert list_default_routes([six, four]) == {4: ("eth0", "10.0.0.1"), 6: ("eth1", "fd00::1")}
     both = Endpoint("3", "n3", "c", interface="eth2", gateway="10.0.2.1", gateway6="fd00:2::1")
-    assert default_routes([four, six, both]) == {4: ("eth2", "10.0.2.1"), 6: ("eth2", "fd00:2::1")}
+    assert list_default_routes([four, six, both]) == {
+        4: ("eth2", "10.0.2.1"),
+        6: ("eth2", "fd00:2::1"),
+    }
     first = replace(four, gw_priority=1)
-    assert default_routes([first, six, both]) == {4: ("eth0", "10.0.0.1"), 6: ("eth2", "fd00:2::1")}
+    assert list_default_routes([first, six, both]) == {
+        4: ("eth0", "10.0.0.1"),
+        6: ("eth2", "fd00:2::1"),
+    }
     routed = Endpoint("4", "n4", "d", interface="eth3", ipv4="10.0.3.2", direct=True)
-    assert default_routes([routed]) == {4: ("eth3", "0.0.0.0")}
+    assert list_default_routes([routed]) == {4: ("eth3", "0.0.0.0")}
 
 
 def test_a_network_whose_gateway_nobody_knows_leads_outside_last():
     lan = Endpoint("1", "n1", "a", outside=True)
     assert gateway_endpoint([lan]) is lan
-    assert default_routes([lan]) == {}
+    assert list_default_routes([lan]) == {}
     bridge = Endpoint("2", "n2", "b", gateway="10.0.0.1")
     assert gateway_endpoint([lan, bridge]) is bridge
 
@@ -187,11 +193,15 @@ def test_the_host_can_stay_out_of_a_bridge_network():
     pools = (Pool("10.0.0.0/31"),)
     inhibited = {OPTION_INHIBIT_IPV4: "true"}
     alone = plan(internal=True, pools=pools, options=inhibited)
-    assert (alone.pools, alone.host_stays_out(4), alone.host_stays_out(6)) == (pools, True, False)
+    assert (alone.pools, alone.is_host_unaddressed(4), alone.is_host_unaddressed(6)) == (
+        pools,
+        True,
+        False,
+    )
     routed = plan(pools=(Pool("10.0.0.0/24"),), options=inhibited)
-    assert (routed.pools[0].gateway, gateway_interfaces(routed)) == ("10.0.0.1", [])
+    assert (routed.pools[0].gateway, list_gateway_addresses(routed)) == ("10.0.0.1", [])
     isolated = plan(internal=True, pools=pools, options={OPTION_GATEWAY_MODES[0]: "isolated"})
-    assert (isolated.pools, gateway_interfaces(isolated)) == (pools, [])
+    assert (isolated.pools, list_gateway_addresses(isolated)) == (pools, [])
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 import json
 
-from sampan.runtime.exec_task import make_root
+from sampan.runtime.exec_task import ensure_crun_root
 
 
 def test_only_the_user_differs_from_what_crun_knows(tmp_path):
@@ -13,7 +13,7 @@ def test_only_the_user_differs_from_what_crun_knows(tmp_path):
     state = tmp_path / "state"
     state.mkdir()
 
-    root = make_root(state, kept, 1000)
+    root = ensure_crun_root(state, kept, 1000)
 
     assert {file.name for file in (root / "c1").iterdir()} == {
         "config.json",
@@ -23,5 +23,5 @@ def test_only_the_user_differs_from_what_crun_knows(tmp_path):
     assert (root / "c1" / "seccomp.bpf").read_bytes() == b"filter"
     config["process"]["user"]["uid"] = 1000
     assert json.loads((root / "c1" / "config.json").read_text()) == config
-    assert make_root(state, kept, 1000) == root
+    assert ensure_crun_root(state, kept, 1000) == root
     assert [one.name for one in state.iterdir()] == ["owner-1000"]

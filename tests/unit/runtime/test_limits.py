@@ -106,34 +106,36 @@ def test_nobody_gets_a_capability_that_the_daemon_lacks():
 def test_rlimits_are_cut_to_what_can_be_given():
     asked = [Ulimit(Name="nofile", Soft=500, Hard=5000), Ulimit(Name="core", Soft=-1, Hard=-1)]
     unlimited = 2**64 - 1
-    assert limits.rlimits(asked, WEAK) == [
+    assert limits.build_rlimits(asked, WEAK) == [
         {"type": "RLIMIT_NOFILE", "soft": 500, "hard": 1000},
         {"type": "RLIMIT_CORE", "soft": unlimited, "hard": unlimited},
     ]
-    assert limits.rlimits(asked[:1], FACTS)[0]["hard"] == 5000
+    assert limits.build_rlimits(asked[:1], FACTS)[0]["hard"] == 5000
     (warning,) = limits.check(HostSettings(Ulimits=asked), WEAK)
     assert "ulimit nofile is lowered from 500:5000 to 500:1000" in warning
     assert limits.check(HostSettings(Ulimits=asked), FACTS) == []
 
 
 def test_oom_score_is_not_lowered_without_the_right():
-    assert limits.oom_score_adj(HostSettings(OomScoreAdj=-5), WEAK) == 100
-    assert limits.oom_score_adj(HostSettings(OomScoreAdj=500), WEAK) == 500
-    assert limits.oom_score_adj(HostSettings(OomScoreAdj=-5), FACTS) == -5
+    assert limits.choose_oom_score_adj(HostSettings(OomScoreAdj=-5), WEAK) == 100
+    assert limits.choose_oom_score_adj(HostSettings(OomScoreAdj=500), WEAK) == 500
+    assert limits.choose_oom_score_adj(HostSettings(OomScoreAdj=-5), FACTS) == -5
 
 
 def test_cpus_become_quota_and_period():
-    found = limits.resources(HostSettings(NanoCpus=500_000_000, CpuShares=512), FACTS)
+    found = limits.build_resources(HostSettings(NanoCpus=500_000_000, CpuShares=512), FACTS)
     assert found == {"cpu": {"shares": 512, "quota": 50_000, "period": 100_000}}
 
 
 @pytest.mark.parametrize(("asked", "given"), [(1, 2), (512, 512), (1 << 20, 1 << 18)])
 def test_shares_are_cut_to_the_kernels_range(asked, given):
-    assert limits.resources(HostSettings(CpuShares=asked), FACTS) == {"cpu": {"shares": given}}
+    assert limits.build_resources(HostSettings(CpuShares=asked), FACTS) == {
+        "cpu": {"shares": given}
+    }
 
 
 def test_no_quota_is_written_for_none():
-    assert limits.resources(HostSettings(CpuQuota=-1), FACTS) == {}
+    assert limits.build_resources(HostSettings(CpuQuota=-1), FACTS) == {}
 
 
 def test_what_the_kernel_lacks_is_left_out_with_a_warning():
@@ -145,8 +147,8 @@ def test_what_the_kernel_lacks_is_left_out_with_a_warning():
         "Your kernel does not support CPU real-time scheduler",
         "Your kernel does not support Block I/O weight or the cgroup is not mounted",
     ]
-    assert limits.resources(host, facts) == {"cpu": {"shares": 4}}
+    assert limits.build_resources(host, facts) == {"cpu": {"shares": 4}}
 
 
 def test_no_limits_make_an_empty_object():
-    assert limits.resources(HostSettings(), FACTS) == {}
+    assert limits.build_resources(HostSettings(), FACTS) == {}

@@ -35,7 +35,7 @@ def test_moves_are_made_again_and_again_while_one_is_expected(procs_file):
 def test_the_work_of_a_runtime_is_accompanied_to_its_end(procs_file, monkeypatch):
     monkeypatch.setattr("sampan.runtime.warmth.EXPECTED_S", 0)
     warmth = GroupWarmth(procs_file)
-    with warmth.kept(), procs_file.open("rb", buffering=0) as moves:
+    with warmth.keep_warm(), procs_file.open("rb", buffering=0) as moves:
         read_moves(moves, 2)
     warmth.close()
 

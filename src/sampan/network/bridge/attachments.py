@@ -20,9 +20,9 @@ from sampan.linux.netlink import Netlink
 from sampan.network import endpoints
 from sampan.network.bridge import device as bridge
 from sampan.network.bridge import sandbox
-from sampan.network.bridge.interface_settings import settings_of, switch_ipv6_off
+from sampan.network.bridge.interface_settings import is_ipv6_off, list_interface_sysctls
 from sampan.network.bridge.provision import Provisioner
-from sampan.network.ipam import Addresses, AddressInUse
+from sampan.network.ipam import AddressInUse, NetworkAddresses
 from sampan.network.model import (
     BRIDGE,
     DEFAULT_GATEWAY_AUX,
@@ -43,13 +43,13 @@ log = logging.getLogger(__name__)
 _LINK_LOCAL_PREFIXES = 16, 64  # IPv4, IPv6
 
 
-class Attachments:
+class EndpointDevices:
     def __init__(
         self,
         *,
         settings: NetworkSettings,
         provisioner: Provisioner,
-        addresses: Addresses,
+        addresses: NetworkAddresses,
         netlink: Netlink,
     ) -> None:
         self._settings = settings
@@ -73,12 +73,12 @@ class Attachments:
 
         `announce` hears of it before the kernel does.
         """
-        before = endpoints.default_routes(present)
+        before = endpoints.list_default_routes(present)
         with ExitStack() as undo:
             endpoint = self._assign_addresses(undo, network, endpoint, request)
             endpoint = replace(
                 endpoint,
-                interface=endpoints.interface_name(present, network, request),
+                interface=endpoints.choose_interface_name(present, network, request),
                 # all faces of an ipvlan parent have the parent's
                 mac="" if network.driver == IPVLAN else request.mac or bridge.mac_of(endpoint.ipv4),
                 direct=network.routed and network.leads_outside,
@@ -87,9 +87,9 @@ class Attachments:
             if network.on_parent and network.leads_outside and not knows_way:
                 endpoint = replace(endpoint, outside=True)
             if not network.on_parent:
-                name = bridge.port_name(self._settings.veth_prefix, endpoint.id)
+                name = bridge.make_port_name(self._settings.veth_prefix, endpoint.id)
                 endpoint = replace(endpoint, host_interface=name)
-            after = endpoints.default_routes([*present, endpoint])
+            after = endpoints.list_default_routes([*present, endpoint])
             own = {version: way for version, way in after.items() if way != before.get(version)}
             replaced = [before[version] for version in own if version in before]
             undo.callback(
@@ -114,7 +114,7 @@ class Attachments:
         addresses.
         """
         attempt(self._take_out, path, endpoint, what="undo an interface")
-        self.repair_routes(path, endpoints.default_routes([*present, endpoint]), present)
+        self.repair_routes(path, endpoints.list_default_routes([*present, endpoint]), present)
 
     def repair_routes(
         self, path: Path, before: Mapping[int, endpoints.Route], present: Iterable[Endpoint]
@@ -122,7 +122,7 @@ class Attachments:
         """Replace the default routes of `before` that left with an endpoint by those of the
         `present` ones. Failures are logged.
         """
-        after = endpoints.default_routes(present)
+        after = endpoints.list_default_routes(present)
         routes = [way for version, way in after.items() if way != before.get(version)]
         if routes:
             attempt(sandbox.set_default_routes, path, routes, what="lead another way out")
@@ -133,29 +133,29 @@ class Attachments:
         endpoint: Endpoint,
         request: EndpointRequest,
         gateways: Sequence[str],
-    ) -> sandbox.Attachment:
+    ) -> sandbox.InterfacePlan:
         texts = [(endpoint.ipv4, endpoint.prefix), (endpoint.ipv6, endpoint.prefix6)]
         texts += [(text, _LINK_LOCAL_PREFIXES[":" in text]) for text in request.link_local]
-        index = self._provisioner.uplink_index(network)
+        index = self._provisioner.get_uplink_index(network)
         options = network.options
-        uplink: sandbox.BridgePort | sandbox.ParentFace | sandbox.RoutedFace
+        uplink: sandbox.BridgePort | sandbox.MacvlanUplink | sandbox.IpvlanUplink
         if network.driver == IPVLAN:
             mode = options.get(OPTION_IPVLAN_MODE) or "l2"
-            uplink = sandbox.RoutedFace(index, mode, options.get(OPTION_IPVLAN_FLAG) or "bridge")
+            uplink = sandbox.IpvlanUplink(index, mode, options.get(OPTION_IPVLAN_FLAG) or "bridge")
         elif network.on_parent:
-            uplink = sandbox.ParentFace(index, options.get(OPTION_MACVLAN_MODE) or "bridge")
+            uplink = sandbox.MacvlanUplink(index, options.get(OPTION_MACVLAN_MODE) or "bridge")
         else:
-            isolated = not network.flag(OPTION_ICC, default=True)
+            isolated = not network.get_flag(OPTION_ICC, default=True)
             uplink = sandbox.BridgePort(endpoint.host_interface, index, isolated)
-        return sandbox.Attachment(
+        return sandbox.InterfacePlan(
             name=endpoint.interface,
             uplink=uplink,
             mac=endpoint.mac,
             addresses=[ip_interface(f"{text}/{length}") for text, length in texts if text],
             gateways=gateways,
-            mtu=bridge.mtu_of(network),
+            mtu=bridge.get_mtu(network),
             announced=network.options.get(OPTION_ADVERTISE[0]) != "0",
-            settings=settings_of(request.driver_opts, endpoint.interface),
+            settings=list_interface_sysctls(request.driver_opts, endpoint.interface),
         )
 
     def _assign_addresses(
@@ -163,7 +163,7 @@ class Attachments:
     ) -> Endpoint:
         """Fill in addresses and gateways; `undo` gives the addresses back."""
         taken: dict[int, tuple[str, int, str]] = {4: ("", 0, ""), 6: ("", 0, "")}
-        with_ipv6 = request.with_ipv6 and not switch_ipv6_off(request.driver_opts)
+        with_ipv6 = request.with_ipv6 and not is_ipv6_off(request.driver_opts)
         for version, wanted in ((4, request.ipv4), (6, request.ipv6))[: 1 + with_ipv6]:
             owner = endpoint.container_name
             text = self._addresses.take(network.id, version, wanted, owner=owner)
@@ -220,18 +220,18 @@ class Attachments:
             for text in filter(None, (endpoint.ipv4, endpoint.ipv6)):
                 self._fading[text] = endpoint.host_interface
 
-    def interface_at(self, index: int) -> str:
+    def find_interface_name(self, index: int) -> str:
         """Return the name of the host's interface with this index; "" if it is gone."""
         link = self._netlink.find_link_at(index)
         return link.name if link else ""
 
-    def take_up(self, network: Network, endpoint: Endpoint) -> None:
+    def adopt_existing(self, network: Network, endpoint: Endpoint) -> None:
         """Claim the addresses of an endpoint that an earlier daemon attached. Raises Unavailable if
         its network is down.
         """
         if not network.addressed:
             return
-        self._provisioner.uplink_index(network)
+        self._provisioner.get_uplink_index(network)
         for version, text in ((4, endpoint.ipv4), (6, endpoint.ipv6)):
             try:
                 if text:
@@ -244,11 +244,11 @@ class Attachments:
         """Put the endpoint's interface back into its bridge, if the bridge was made anew."""
         if not endpoint.host_interface:
             return
-        index = self._provisioner.uplink_index(network)
+        index = self._provisioner.get_uplink_index(network)
         link = self._netlink.find_link(endpoint.host_interface)
         if link is None or link.master == index:
             return
-        isolated = not network.flag(OPTION_ICC, default=True)
+        isolated = not network.get_flag(OPTION_ICC, default=True)
         port = rtmessages.bridge_port(endpoint.host_interface, hairpin=True, isolated=isolated)
         self._netlink.execute(rtmessages.set_master(link.index, index), port)
 

@@ -11,7 +11,7 @@ from sampan.network.model import DEFAULT_GATEWAY_AUX, NetworkSettings, Pool
 log = logging.getLogger(__name__)
 
 
-def holds_range(pool: Pool, settings: NetworkSettings) -> bool:
+def has_fixed_range(pool: Pool, settings: NetworkSettings) -> bool:
     """Return whether the setting `fixed-cidr`, if any, lies in the pool."""
     if not settings.fixed_cidr:
         return True
@@ -19,14 +19,14 @@ def holds_range(pool: Pool, settings: NetworkSettings) -> bool:
     return inner.version == outer.version and inner.subnet_of(outer)  # type: ignore[arg-type]  # of one version
 
 
-def settle(pool: Pool, settings: NetworkSettings, *, adopted: bool) -> Pool:
+def apply_bridge_settings(pool: Pool, settings: NetworkSettings, *, adopted: bool) -> Pool:
     """Return the pool with the configured range and gateway. Raises InvalidArgument if they don't
     fit.
 
     On a bridge that somebody else made a range outside of it is left out, as dockerd does.
     """
     pool = Pool(subnet=pool.subnet, gateway=pool.gateway)
-    if settings.fixed_cidr and holds_range(pool, settings):
+    if settings.fixed_cidr and has_fixed_range(pool, settings):
         pool = replace(pool, ip_range=settings.fixed_cidr)
     elif settings.fixed_cidr and adopted:
         log.warning(fields("bridge.fixed_cidr_ignored", range=settings.fixed_cidr, has=pool.subnet))

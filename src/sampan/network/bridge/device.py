@@ -27,7 +27,7 @@ from sampan.network.model import (
     OVERLAY,
     Network,
 )
-from sampan.network.options import trusted_interfaces
+from sampan.network.options import list_trusted_interfaces
 from sampan.network.ports.ruleset import BridgeRules
 
 log = logging.getLogger(__name__)
@@ -43,17 +43,17 @@ def mac_of(ipv4: str) -> str:
     return "02:42:" + ip_address(ipv4).packed.hex(":")
 
 
-def mtu_of(network: Network) -> int:
+def get_mtu(network: Network) -> int:
     text = network.options.get(OPTION_MTU, "")
     return int(text) if text.isdecimal() else 0
 
 
-def gateway_interfaces(network: Network) -> list[IPv4Interface | IPv6Interface]:
+def list_gateway_addresses(network: Network) -> list[IPv4Interface | IPv6Interface]:
     """Return the addresses, with prefix length, that the network's bridge has on the host."""
     return [
         ip_interface(f"{pool.gateway}/{ip_network(pool.subnet).prefixlen}")
         for pool in network.live_pools
-        if pool.gateway and not network.host_stays_out(ip_network(pool.subnet).version)
+        if pool.gateway and not network.is_host_unaddressed(ip_network(pool.subnet).version)
     ]
 
 
@@ -69,14 +69,14 @@ def ensure_bridge(
     return the bridge's index. `guarded` means that firewall rules protect the host's loopback;
     `settings` is the folder of interfaces' sysctls.
     """
-    wanted = gateway_interfaces(network)
+    wanted = list_gateway_addresses(network)
     link = netlink.find_link(network.bridge_name)
     if link is None:
         own = next((str(entry.ip) for entry in wanted if entry.version == 4), None)
         mac = mac_of(own) if own else ""
         # neighbour discovery is multicast: while a new bridge learns, the first packets wait 1 s
         made = rt.create_bridge(
-            network.bridge_name, mac=mac, mtu=mtu_of(network), snooping=not network.enable_ipv6
+            network.bridge_name, mac=mac, mtu=get_mtu(network), snooping=not network.enable_ipv6
         )
         undo.callback(attempt, remove_bridge, netlink, network, what="undo a bridge")
         netlink.execute(made)
@@ -146,7 +146,7 @@ def remove_bridges(netlink: Netlink, networks: Iterable[Network]) -> None:
         netlink.execute(*rt.delete_links(indexes, group))
 
 
-def port_name(prefix: str, endpoint_id: str) -> str:
+def make_port_name(prefix: str, endpoint_id: str) -> str:
     """Return the name of the host's end of an endpoint. It has the full 15 characters, so `veth0`
     is never ours.
     """
@@ -167,7 +167,7 @@ def remove_ports(netlink: Netlink, network: Network, prefix: str) -> None:
                 netlink.execute(rt.delete_link(link.index))
 
 
-def firewall_rules(network: Network) -> BridgeRules:
+def describe_bridge_rules(network: Network) -> BridgeRules:
     if network.driver == OVERLAY:  # frames go through as they are: no address of ours is in it
         return BridgeRules(name=network.bridge_name)
     subnets = {ip_network(pool.subnet).version: pool.subnet for pool in network.live_pools}
@@ -176,9 +176,9 @@ def firewall_rules(network: Network) -> BridgeRules:
         subnet=subnets.get(4, ""),
         subnet6=subnets.get(6, ""),
         internal=network.internal,
-        icc=network.flag(OPTION_ICC, default=True),
-        masquerade=network.flag(OPTION_MASQUERADE, default=True),
+        icc=network.get_flag(OPTION_ICC, default=True),
+        masquerade=network.get_flag(OPTION_MASQUERADE, default=True),
         source=network.options.get(OPTION_SOURCES[0], ""),
         source6=network.options.get(OPTION_SOURCES[1], ""),
-        trusted=trusted_interfaces(network.options),
+        trusted=list_trusted_interfaces(network.options),
     )

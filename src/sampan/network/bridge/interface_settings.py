@@ -37,7 +37,7 @@ def parse_settings(options: Mapping[str, str]) -> list[Setting]:
     return found
 
 
-def settings_of(options: Mapping[str, str], interface: str) -> Sequence[tuple[str, str]]:
+def list_interface_sysctls(options: Mapping[str, str], interface: str) -> Sequence[tuple[str, str]]:
     """Return the endpoint's sysctls for this interface, as pairs of path below /proc/sys and
     value.
     """
@@ -47,7 +47,7 @@ def settings_of(options: Mapping[str, str], interface: str) -> Sequence[tuple[st
     ]
 
 
-def switch_ipv6_off(options: Mapping[str, str]) -> bool:
+def is_ipv6_off(options: Mapping[str, str]) -> bool:
     """Return whether the endpoint's sysctls disable IPv6 on its interface."""
     chosen = {setting[:3]: setting[3] for setting in parse_settings(options)}
     return chosen.get(_NO_IPV6, "0").strip() != "0"

@@ -4,9 +4,8 @@ An overlay has no gateway: the host isn't in it. So a sandbox that joins one (un
 gets an endpoint in a bridge network of this node besides, by which its default route goes and its
 host-mode ports come. Engine and clients don't see that endpoint among the container's networks.
 
-Nothing is recorded: after a restart the endpoint is read from the sandbox itself (`take_up`). It
-stays as long as the sandbox is in any such overlay, and yields the default route to any other
-network that leads outside.
+The endpoint isn't stored: after a restart it is read from the sandbox. It stays while the sandbox
+is in such an overlay, and yields the default route to any other network that leads outside.
 
 Containers of the bridge don't reach each other there. A network of that name that exists already,
 with a subnet of the user's choice, is used as it is.
@@ -19,7 +18,7 @@ from pathlib import Path
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import random_id
 from sampan.network.bridge import sandbox
-from sampan.network.bridge.attachments import Attachments
+from sampan.network.bridge.attachments import EndpointDevices
 from sampan.network.bridge.provision import Provisioner
 from sampan.network.model import (
     GATEWAY_NETWORK,
@@ -37,12 +36,12 @@ _LAST = -(1 << 31)  # any other network that leads outside goes first
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Outlets:
+class GatewayBridge:
     """The endpoints in docker_gwbridge, called outlets. Owned by the networking thread."""
 
     table: NetworkTable
     provisioner: Provisioner
-    attachments: Attachments
+    attachments: EndpointDevices
 
     def ensure(self) -> Network:
         """Return the network docker_gwbridge, creating it if needed."""
@@ -78,7 +77,7 @@ class Outlets:
             container_name=f"gateway_{container_id[:12]}",
         )
 
-    def take_up(self, container_id: str, path: Path) -> Endpoint | None:
+    def adopt_existing(self, container_id: str, path: Path) -> Endpoint | None:
         """Find the sandbox's endpoint in docker_gwbridge from an earlier daemon, and claim its
         address.
         """
@@ -86,7 +85,7 @@ class Outlets:
         if network is None:
             return None
         for pool in network.live_pools:
-            face = sandbox.find_face(path, ip_network(pool.subnet))
+            face = sandbox.find_interface(path, ip_network(pool.subnet))
             if face is None:
                 continue
             address = ip_interface(face.address)
@@ -97,8 +96,8 @@ class Outlets:
                 ipv4=str(address.ip),
                 prefix=address.network.prefixlen,
                 gateway="" if network.internal else pool.gateway,
-                host_interface=self.attachments.interface_at(face.far_index),
+                host_interface=self.attachments.find_interface_name(face.far_index),
             )
-            self.attachments.take_up(network, endpoint)
+            self.attachments.adopt_existing(network, endpoint)
             return endpoint
         return None

@@ -26,7 +26,7 @@ _LONE_PEER = "dp-"
 _MAX_VLAN = 4094
 
 
-def lone_parent(driver: str, short_id: str) -> str:
+def name_dummy_parent(driver: str, short_id: str) -> str:
     """Return the name of the interface that is made for a network without the option `parent`."""
     return f"{_LONE[driver]}{short_id}"
 
@@ -54,7 +54,7 @@ def ensure_parent(netlink: Netlink, network: Network) -> int:
     name = network.bridge_name
     link = netlink.find_link(name)
     if link is None:
-        if name == lone_parent(network.driver, network.id[:12]):
+        if name == name_dummy_parent(network.driver, network.id[:12]):
             netlink.execute(*rt.create_veth_pair(name, _LONE_PEER + network.id[:12]))
         else:
             _create_vlan(netlink, name)

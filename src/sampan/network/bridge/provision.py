@@ -18,11 +18,11 @@ from sampan.lib.ids import random_id
 from sampan.lib.log import fields
 from sampan.linux.netlink import Netlink
 from sampan.linux.rtmessages import NetlinkError
-from sampan.linux.sysctl import sysctl_folder
+from sampan.linux.sysctl import open_sysctl_folder
 from sampan.network.bridge import device as bridge
 from sampan.network.bridge import parents
-from sampan.network.bridge.default_bridge import holds_range, settle
-from sampan.network.ipam import Addresses, Net, choose_subnet, overlapping
+from sampan.network.bridge.default_bridge import apply_bridge_settings, has_fixed_range
+from sampan.network.ipam import Net, NetworkAddresses, choose_subnet, find_overlap
 from sampan.network.model import (
     BRIDGE,
     HOST,
@@ -44,7 +44,12 @@ from sampan.network.names.files import nameservers
 from sampan.network.names.host_resolver import read_host_resolv_conf
 from sampan.network.networks import NetworkTable
 from sampan.network.overlay import device as overlay_device
-from sampan.network.plan import complete, local_ipv6_subnet, may_share, plan_network
+from sampan.network.plan import (
+    can_share_parent,
+    complete_pool,
+    make_local_ipv6_subnet,
+    plan_network,
+)
 from sampan.network.ports.firewall import Firewall
 from sampan.network.ports.forwarding import (
     ensure_ipv4_forwarding,
@@ -63,7 +68,7 @@ class Provisioner:
         settings: NetworkSettings,
         netlink: Netlink,
         firewall: Firewall,
-        addresses: Addresses,
+        addresses: NetworkAddresses,
         now_ns: Callable[[], int],
     ) -> None:
         self._table = table
@@ -85,8 +90,8 @@ class Provisioner:
         self._ensure_default_bridge()
         networks = self._table.list_with_devices()
         bridges = [network for network in networks if not network.on_parent]
-        self._firewall.add_bridges([bridge.firewall_rules(network) for network in bridges])
-        with sysctl_folder(bridge.DEVICE_SETTINGS) as settings:
+        self._firewall.add_bridges([bridge.describe_bridge_rules(network) for network in bridges])
+        with open_sysctl_folder(bridge.DEVICE_SETTINGS) as settings:
             for network in networks:
                 self._try_to_set_up(network, settings)
 
@@ -136,18 +141,18 @@ class Provisioner:
             self._netlink, network, undo, guarded=self._settings.rules, settings=settings
         )
         self._indexes[network.id] = made
-        if self._settings.rules and not network.flag(OPTION_ICC, default=True):
+        if self._settings.rules and not network.get_flag(OPTION_ICC, default=True):
             lead_between_ports(network.bridge_name)
         rules = (self._firewall.remove_bridge, network.bridge_name)
         undo.callback(attempt, *rules, what="undo a bridge's rules")
-        self._firewall.add_bridge(bridge.firewall_rules(network))
+        self._firewall.add_bridge(bridge.describe_bridge_rules(network))
 
     def _set_up_overlay(self, network: Network, undo: ExitStack) -> None:
         index = overlay_device.ensure_overlay(self._netlink, network, self.underlay, undo)
         self._indexes[network.id] = index
         rules = (self._firewall.remove_bridge, network.bridge_name)
         undo.callback(attempt, *rules, what="undo a bridge's rules")
-        self._firewall.add_bridge(bridge.firewall_rules(network))
+        self._firewall.add_bridge(bridge.describe_bridge_rules(network))
 
     def adopt(self, network: Network) -> None:
         """Store a network of the swarm, and create or update its devices."""
@@ -176,7 +181,7 @@ class Provisioner:
         ways = {way.index for way in self._netlink.routes(6) if way.destination.prefixlen == 0}
         return [link.name for link in map(self._netlink.find_link_at, ways) if link]
 
-    def uplink_index(self, network: Network) -> int:
+    def get_uplink_index(self, network: Network) -> int:
         """Return the index of the network's bridge or parent. Raises Unavailable if it couldn't be
         set up.
         """
@@ -221,7 +226,7 @@ class Provisioner:
             for index, entry in self._netlink.addresses()
             if index != self._indexes.get(network.id) and not entry.is_link_local
             for pool in network.live_pools
-            if overlapping(ip_network(pool.subnet), [entry.network])
+            if find_overlap(ip_network(pool.subnet), [entry.network])
             and (link := self._netlink.find_link_at(index))
         ]
 
@@ -239,8 +244,8 @@ class Provisioner:
     def _check_parent(self, network: Network) -> None:
         """Raise Internal if another network uses the parent interface in an incompatible way."""
         for other in self._list_siblings(network):
-            if not may_share(network, other):
-                user = parents.lone_parent(other.driver, other.id[:12])
+            if not can_share_parent(network, other):
+                user = parents.name_dummy_parent(other.driver, other.id[:12])
                 raise Internal(
                     f"network {user} is already using parent interface {network.bridge_name}"
                 )
@@ -353,9 +358,9 @@ class Provisioner:
         if not self._settings.ipv6:
             return []
         if self._settings.fixed_cidr_v6:
-            return [complete(Pool(subnet=self._settings.fixed_cidr_v6))]
+            return [complete_pool(Pool(subnet=self._settings.fixed_cidr_v6))]
         known = [pool for pool in present.live_pools if ":" in pool.subnet] if present else []
-        return known or [complete(Pool(subnet=str(local_ipv6_subnet())))]
+        return known or [complete_pool(Pool(subnet=str(make_local_ipv6_subnet())))]
 
     def _make_default_options(self) -> dict[str, str]:
         settings = self._settings
@@ -370,7 +375,7 @@ class Provisioner:
 
     def _choose_default_pool(self, present: Network | None) -> tuple[Pool, bool]:
         pool, adopted = self._choose_default_subnet(present)
-        return settle(pool, self._settings, adopted=adopted), adopted
+        return apply_bridge_settings(pool, self._settings, adopted=adopted), adopted
 
     def _choose_default_subnet(self, present: Network | None) -> tuple[Pool, bool]:
         """Return the default bridge's pool, and whether the bridge is somebody else's.
@@ -385,11 +390,11 @@ class Provisioner:
         if link:
             for _, entry in self._netlink.addresses(link.index):
                 if entry.version == 4 and (
-                    adopted or holds_range(_parse_pool(str(entry)), self._settings)
+                    adopted or has_fixed_range(_parse_pool(str(entry)), self._settings)
                 ):
                     return _parse_pool(str(entry)), adopted
         if self._settings.fixed_cidr:
-            return complete(Pool(subnet=self._settings.fixed_cidr)), adopted
+            return complete_pool(Pool(subnet=self._settings.fixed_cidr)), adopted
         taken = [
             *self._table.subnets(without=present.id if present else ""),
             *self._list_host_subnets(),
@@ -399,7 +404,7 @@ class Provisioner:
             if not any(subnet.overlaps(other) for other in taken if other.version == 4):
                 return present.pools[0], adopted
         chosen = choose_subnet(self._settings.default_address_pools, taken)
-        return complete(Pool(subnet=str(chosen))), adopted
+        return complete_pool(Pool(subnet=str(chosen))), adopted
 
     def _list_host_subnets(self) -> list[Net]:
         """Return the IPv4 subnets that the machine uses: its routes, addresses and name servers."""

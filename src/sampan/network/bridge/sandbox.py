@@ -37,7 +37,7 @@ class BridgePort:
 
 
 @dataclass(frozen=True, slots=True)
-class ParentFace:
+class MacvlanUplink:
     """A macvlan interface on the link with the index `parent`; nothing of it stays on the host."""
 
     parent: int
@@ -45,7 +45,7 @@ class ParentFace:
 
 
 @dataclass(frozen=True, slots=True)
-class RoutedFace:
+class IpvlanUplink:
     """An ipvlan interface, which shares its parent's MAC."""
 
     parent: int
@@ -54,11 +54,11 @@ class RoutedFace:
 
 
 @dataclass(frozen=True, slots=True)
-class Attachment:
+class InterfacePlan:
     """One interface to be: `name` in the sandbox, and what it hangs on outside."""
 
     name: str
-    uplink: BridgePort | ParentFace | RoutedFace
+    uplink: BridgePort | MacvlanUplink | IpvlanUplink
     mac: str
     addresses: Sequence[IPv4Interface | IPv6Interface]
     gateways: Sequence[str]  # default routes that go through it
@@ -68,7 +68,7 @@ class Attachment:
 
 
 @dataclass(frozen=True, slots=True)
-class Face:
+class SandboxInterface:
     """An interface in a sandbox; `far_index` is its other end, in the host's namespace."""
 
     name: str
@@ -90,13 +90,13 @@ def _prepare() -> None:
     ensure_sysctl("net/ipv6/conf/default/disable_ipv6", "1")
 
 
-def attach(netlink: Netlink, path: Path, attachment: Attachment) -> None:
+def attach(netlink: Netlink, path: Path, attachment: InterfacePlan) -> None:
     """Make interface, addresses and routes; nothing is left if it fails."""
     netns = namespaces.open_netns(path)
     try:
         try:
             _create(netlink, attachment, netns)
-            with namespaces.entered(netns):
+            with namespaces.enter_netns(netns):
                 _configure(attachment)
         except BaseException:
             if isinstance(attachment.uplink, BridgePort):
@@ -108,11 +108,11 @@ def attach(netlink: Netlink, path: Path, attachment: Attachment) -> None:
         os.close(netns)
 
 
-def _create(netlink: Netlink, attachment: Attachment, netns: int) -> None:
+def _create(netlink: Netlink, attachment: InterfacePlan, netns: int) -> None:
     try:
         netlink.execute(*_make_requests(attachment, netns))
     except NetlinkError as error:
-        if isinstance(attachment.uplink, RoutedFace) and error.errno == errno.EOPNOTSUPP:
+        if isinstance(attachment.uplink, IpvlanUplink) and error.errno == errno.EOPNOTSUPP:
             raise Unsupported(
                 "failed to create the ipvlan port: operation not supported",
                 hint="the kernel module ipvlan is missing; macvlan puts containers on a LAN too",
@@ -120,9 +120,9 @@ def _create(netlink: Netlink, attachment: Attachment, netns: int) -> None:
         raise
 
 
-def _make_requests(attachment: Attachment, netns: int) -> list[Request]:
+def _make_requests(attachment: InterfacePlan, netns: int) -> list[Request]:
     uplink = attachment.uplink
-    if isinstance(uplink, ParentFace):
+    if isinstance(uplink, MacvlanUplink):
         face = rtmessages.Macvlan(
             name=attachment.name,
             parent=uplink.parent,
@@ -132,7 +132,7 @@ def _make_requests(attachment: Attachment, netns: int) -> list[Request]:
             mtu=attachment.mtu,
         )
         return [rtmessages.create_macvlan(face)]
-    if isinstance(uplink, RoutedFace):
+    if isinstance(uplink, IpvlanUplink):
         routed = rtmessages.Ipvlan(
             name=attachment.name,
             parent=uplink.parent,
@@ -154,7 +154,7 @@ def _make_requests(attachment: Attachment, netns: int) -> list[Request]:
     return [rtmessages.create_veth(veth), port]
 
 
-def _configure(attachment: Attachment) -> None:
+def _configure(attachment: InterfacePlan) -> None:
     if any(entry.version == 6 for entry in attachment.addresses):
         settings = f"net/ipv6/conf/{attachment.name}"
         ensure_sysctl(f"{settings}/accept_ra", "0")  # a neighbour must not become the router
@@ -211,13 +211,13 @@ def detach_inside(path: Path, name: str) -> None:
             inside.execute(rtmessages.delete_link(link.index))
 
 
-def find_face(path: Path, subnet: IPv4Network | IPv6Network) -> Face | None:
+def find_interface(path: Path, subnet: IPv4Network | IPv6Network) -> SandboxInterface | None:
     """Return the sandbox's interface that has an address in `subnet`, if any."""
     with namespaces.entered_path(path), Netlink() as inside:
         for index, entry in inside.addresses():
             if entry.ip in subnet:
                 link = next(one for one in inside.links() if one.index == index)
-                return Face(link.name, link.mac, str(entry), link.far_index)
+                return SandboxInterface(link.name, link.mac, str(entry), link.far_index)
     return None
 
 

@@ -29,14 +29,14 @@ _POINTER_TO_QUESTION = 0xC00C
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
+class DnsQuestion:
     name: str  # without the final dot
     kind: int
     end: int  # where the question ends in the packet
     edns_bytes: int = 0  # the largest UDP answer that the client offers to take; 0 without EDNS
 
 
-def parse_question(packet: bytes) -> Question | None:
+def parse_question(packet: bytes) -> DnsQuestion | None:
     """Return the question of a plain query; None for any other packet, which gets no answer."""
     if len(packet) < _HEADER.size:
         return None
@@ -62,11 +62,11 @@ def parse_question(packet: bytes) -> Question | None:
         name, record, size, _, _ = _OPT.unpack_from(packet, end)
         if (name, record) == (0, OPT):
             edns_bytes = min(max(size, _UDP_LIMIT_BYTES), _EDNS_LIMIT_BYTES)
-    return Question(".".join(labels), kind, end, edns_bytes) if class_ == _CLASS_IN else None
+    return DnsQuestion(".".join(labels), kind, end, edns_bytes) if class_ == _CLASS_IN else None
 
 
 def reply(
-    packet: bytes, question: Question, *, code: int, records: Sequence[tuple[int, bytes]] = ()
+    packet: bytes, question: DnsQuestion, *, code: int, records: Sequence[tuple[int, bytes]] = ()
 ) -> bytes:
     """Build the answer to `packet`, with `records` of (type, data) about the queried name."""
     number, flags, *_ = _HEADER.unpack_from(packet)
@@ -79,11 +79,11 @@ def reply(
     return b"".join(parts) + _pack_edns(question)
 
 
-def _pack_edns(question: Question) -> bytes:
+def _pack_edns(question: DnsQuestion) -> bytes:
     return _OPT.pack(0, OPT, _EDNS_LIMIT_BYTES, 0, 0) if question.edns_bytes else b""
 
 
-def truncate(answer: bytes, question: Question) -> bytes:
+def truncate(answer: bytes, question: DnsQuestion) -> bytes:
     """Cut one of our answers to the records that fit into the client's datagram, and flag it.
 
     Some resolvers (musl before 1.2.4) never ask again by TCP, and use the records that came.
@@ -99,11 +99,11 @@ def truncate(answer: bytes, question: Question) -> bytes:
     return head + answer[_HEADER.size : end] + edns
 
 
-def failure(packet: bytes, question: Question) -> bytes:
+def make_failure(packet: bytes, question: DnsQuestion) -> bytes:
     return reply(packet, question, code=SERVFAIL)
 
 
-def answer(packet: bytes, question: Question, names: NameTable, view: View) -> bytes | None:
+def answer(packet: bytes, question: DnsQuestion, names: NameTable, view: View) -> bytes | None:
     """Answer a query from the containers' names; return None if it must go to the servers outside.
 
     A name that exists always gets an answer, an empty one if it has no address of the kind asked
@@ -128,7 +128,7 @@ def answer(packet: bytes, question: Question, names: NameTable, view: View) -> b
     return reply(packet, question, code=NXDOMAIN)
 
 
-def refused(answer: bytes) -> bool:
+def is_failure(answer: bytes) -> bool:
     """Return whether an upstream server's answer is a failure, so that the next server should be
     asked.
     """

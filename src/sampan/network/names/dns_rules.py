@@ -22,7 +22,7 @@ from sampan.lib.log import fields
 from sampan.linux import namespaces, nfchains
 from sampan.linux import nfmessages as nf
 from sampan.linux.nfchains import Chain
-from sampan.linux.xtnat import Translation, add_translations
+from sampan.linux.xtnat import NatRule, add_translations
 from sampan.network.names.files import EMBEDDED_DNS
 
 log = logging.getLogger(__name__)
@@ -34,12 +34,18 @@ _CHAIN = Chain("ip", "sampan_dns", "output")
 _BEFORE_DNAT, _AFTER_SNAT = -100, 100  # priorities of NAT
 _PROTOCOLS = (socket.IPPROTO_UDP, socket.IPPROTO_TCP)
 _SERVER = socket.inet_aton(EMBEDDED_DNS)
-_TO_SERVER = nf.load_payload(1, 16, 4), nf.equals(_SERVER)  # destination in the IPv4 header
-_TO_PORT = nf.load_payload(2, 2, 2), nf.equals(struct.pack(">H", _PORT))  # of UDP and of TCP
+_TO_SERVER = (
+    nf.load_payload(1, 16, 4),
+    nf.compare_register(_SERVER),
+)  # destination in the IPv4 header
+_TO_PORT = (
+    nf.load_payload(2, 2, 2),
+    nf.compare_register(struct.pack(">H", _PORT)),
+)  # of UDP and of TCP
 _L4PROTO = 16  # NFT_META_L4PROTO
 _ADDRESS_REGISTER, _PORT_REGISTER = 1, 2
 # type (DNAT), family, registers of address and port
-_TRANSLATE = nf.expression(
+_TRANSLATE = nf.make_expression(
     "nat",
     nf.be32(1, 1),
     nf.be32(2, socket.AF_INET),
@@ -83,12 +89,12 @@ def lead_to(ports: Ports) -> None:
     )
 
 
-def _make_redirect(proto: int, port: int) -> nf.Message:
+def _make_redirect(proto: int, port: int) -> nf.NftMessage:
     return nfchains.add_rule(
         _CHAIN,
         *_TO_SERVER,
         nf.load_meta(_L4PROTO),
-        nf.equals(bytes([proto])),
+        nf.compare_register(bytes([proto])),
         *_TO_PORT,
         nf.load_value(_ADDRESS_REGISTER, _SERVER),
         nf.load_value(_PORT_REGISTER, struct.pack(">H", port)),
@@ -105,8 +111,8 @@ def show(ports: Ports) -> None:
         rule
         for proto, port in zip(("udp", "tcp"), ports, strict=True)
         for rule in (
-            Translation(there, "DNAT", proto, EMBEDDED_DNS, _PORT, EMBEDDED_DNS, port),
-            Translation(back, "SNAT", proto, EMBEDDED_DNS, port, "", _PORT),
+            NatRule(there, "DNAT", proto, EMBEDDED_DNS, _PORT, EMBEDDED_DNS, port),
+            NatRule(back, "SNAT", proto, EMBEDDED_DNS, port, "", _PORT),
         )
     ]
     changes = [nfchains.add_table("ip", _SHOWN)]

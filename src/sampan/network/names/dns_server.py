@@ -109,17 +109,17 @@ class SandboxResolver:
             elif len(self._tasks) < MOST_RELAYS and self._slots.take(len(self._tasks)):
                 self._spawn(self._relay_udp(packet, question, client))
             else:
-                self._send(dns.failure(packet, question), client)
+                self._send(dns.make_failure(packet, question), client)
 
     def _send(self, packet: bytes, client: tuple[str, int]) -> None:
         with suppress(OSError):  # a client that is gone asks again or doesn't
             self._udp.sendto(packet, client)
 
     async def _relay_udp(
-        self, packet: bytes, question: dns.Question, client: tuple[str, int]
+        self, packet: bytes, question: dns.DnsQuestion, client: tuple[str, int]
     ) -> None:
         found = await self._ask(packet, socket.SOCK_DGRAM, _exchange_udp)
-        self._send(found or dns.failure(packet, question), client)
+        self._send(found or dns.make_failure(packet, question), client)
 
     # --- TCP ----------------------------------------------------------------------------
 
@@ -154,7 +154,7 @@ class SandboxResolver:
         found = dns.answer(packet, question, self._names, self._view())
         if found is None:
             found = await self._ask(packet, socket.SOCK_STREAM, _exchange_tcp)
-        return found or dns.failure(packet, question)
+        return found or dns.make_failure(packet, question)
 
     # --- outside ------------------------------------------------------------------------
 
@@ -175,7 +175,7 @@ class SandboxResolver:
                 try:
                     async with asyncio.timeout(TRY_S):
                         found = await exchange(channel, (server, PORT), packet)
-                    if not dns.refused(found):
+                    if not dns.is_failure(found):
                         return found
                 finally:
                     channel.close()

@@ -93,7 +93,7 @@ def nameservers(text: str) -> list[str]:
     return _read_values(text, "nameserver")
 
 
-def reachable_nameservers(text: str) -> list[str]:
+def list_reachable_nameservers(text: str) -> list[str]:
     """Return a resolv.conf's servers without loopback addresses; Docker's public ones if none is
     left.
     """
@@ -116,7 +116,7 @@ def resolv_conf(
     """
     domains = list(search) or _read_last_values(host_text, "search")
     chosen_options = list(options) or _read_last_values(host_text, "options")
-    chosen = list(servers) or reachable_nameservers(host_text)
+    chosen = list(servers) or list_reachable_nameservers(host_text)
     if embedded:
         chosen = [EMBEDDED_DNS]
         if not any(option.startswith("ndots:") for option in chosen_options):

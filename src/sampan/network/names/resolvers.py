@@ -12,7 +12,7 @@ from typing import Any
 
 from sampan.lib.dataclass import dataclass, replace
 from sampan.network.bridge.sandbox import open_socket
-from sampan.network.controller import Controller
+from sampan.network.controller import SandboxController
 from sampan.network.model import Endpoint
 from sampan.network.names.dns_server import SandboxResolver, open_here
 from sampan.network.names.host_resolver import UpstreamServers
@@ -45,16 +45,16 @@ class Resolvers:
         """Store the settings for the container's resolver, which starts later."""
         self._expected[container_id] = expected
 
-    def find_lacking(self, container_id: str) -> ResolverSettings | None:
+    def find_pending_settings(self, container_id: str) -> ResolverSettings | None:
         """Return the settings for the container's resolver; None if it runs already."""
         if container_id in self._resolvers:
             return None
         return self._expected.get(container_id, ResolverSettings())
 
     async def ensure(
-        self, controller: Controller, container_id: str, endpoints: Sequence[Endpoint]
+        self, controller: SandboxController, container_id: str, endpoints: Sequence[Endpoint]
     ) -> None:
-        expected = self.find_lacking(container_id)
+        expected = self.find_pending_settings(container_id)
         if expected is not None and any(end.dns_names for end in endpoints):
             sockets = await self._call(
                 controller.open_name_server,
@@ -64,7 +64,9 @@ class Resolvers:
             )
             await self.begin(controller, container_id, sockets)
 
-    async def begin(self, controller: Controller, container_id: str, sockets: Sockets) -> None:
+    async def begin(
+        self, controller: SandboxController, container_id: str, sockets: Sockets
+    ) -> None:
         """Start the container's resolver on the sockets that the controller opened."""
         udp, tcp = sockets
         expected = self._expected.get(container_id, ResolverSettings())

@@ -75,13 +75,15 @@ class NameTable:
             self._names.pop(network, None)
             self._addresses.pop(network, None)
 
-    def set_far(self, network: str, names: _Table, addresses: Mapping[str, Endpoint]) -> None:
+    def set_swarm_names(
+        self, network: str, names: _Table, addresses: Mapping[str, Endpoint]
+    ) -> None:
         """Set the swarm's names and addresses of a network; they take precedence over local
         endpoints.
         """
         self._far[network] = names, addresses
 
-    def drop_far(self, network: str) -> None:
+    def drop_swarm_names(self, network: str) -> None:
         self._far.pop(network, None)
 
     def _find(self, network: str, name: str) -> tuple[Endpoint, ...] | None:

@@ -42,7 +42,7 @@ class Applier:
     async def apply(self, topology: Topology, *, thorough: bool) -> Sequence[str]:
         problems: list[str] = [*await self._call(self._overlays.apply, topology, thorough=thorough)]
         await self._update_relays()
-        if await self._call(self._mesh.let_go):
+        if await self._call(self._mesh.release_withdrawn):
             problems = [*await self._call(self._overlays.apply, topology)]
             await self._update_relays()
         self._look_for_late()

@@ -27,7 +27,7 @@ from sampan.linux import rtmessages as rt
 from sampan.linux.netlink import Netlink
 from sampan.linux.rtmessages import NetlinkError, Request
 from sampan.linux.sysctl import ensure_sysctl
-from sampan.network.bridge.device import mac_of, mtu_of, remove_bridge
+from sampan.network.bridge.device import get_mtu, mac_of, remove_bridge
 from sampan.network.model import Network
 from sampan.network.overlay.model import OPTION_ENCRYPTED, OPTION_VNI, OverlayPeer
 
@@ -49,21 +49,21 @@ class Underlay:
     port: int = 4789
 
 
-def bridge_name(prefix: str, vni: int) -> str:
+def make_bridge_name(prefix: str, vni: int) -> str:
     return f"{prefix}b{vni:x}"
 
 
-def vxlan_name(network: Network) -> str:
+def make_vxlan_name(network: Network) -> str:
     """Return the name of the network's VXLAN device: `ovx1001` for the bridge `ovb1001`."""
-    vni = f"{vni_of(network):x}"
+    vni = f"{get_vni(network):x}"
     return f"{network.bridge_name.removesuffix(f'b{vni}')}x{vni}"
 
 
-def vni_of(network: Network) -> int:
+def get_vni(network: Network) -> int:
     return int(network.options[OPTION_VNI])
 
 
-def underlay_mtu(netlink: Netlink, vtep: str) -> int:
+def read_underlay_mtu(netlink: Netlink, vtep: str) -> int:
     """Return the MTU of the interface that has the address `vtep`; 1500 if none has."""
     for index, entry in netlink.addresses():
         if str(entry.ip) == vtep:
@@ -77,13 +77,13 @@ def ensure_overlay(netlink: Netlink, network: Network, underlay: Underlay, undo:
     return the bridge's index.
     """
     link = netlink.find_link(network.bridge_name)
-    found = rtneigh.find_vxlan(netlink, vxlan_name(network))
+    found = rtneigh.find_vxlan(netlink, make_vxlan_name(network))
     if not underlay.vtep and (link is None or found is None):
         raise Unavailable(f"network {network.name} waits for its swarm")
     if link is None:
         undo.callback(attempt, remove_bridge, netlink, network, what="undo a bridge")
         mac = mac_of("")
-        made = rt.create_bridge(network.bridge_name, mac=mac, mtu=mtu_of(network), snooping=False)
+        made = rt.create_bridge(network.bridge_name, mac=mac, mtu=get_mtu(network), snooping=False)
         netlink.execute(made)
         ensure_sysctl(f"net/ipv6/conf/{network.bridge_name}/disable_ipv6", "1")
         link = netlink.get_link(network.bridge_name)
@@ -96,9 +96,9 @@ def ensure_overlay(netlink: Netlink, network: Network, underlay: Underlay, undo:
 def _ensure_vxlan(
     netlink: Netlink, network: Network, underlay: Underlay, bridge: int, undo: ExitStack
 ) -> None:
-    name = vxlan_name(network)
+    name = make_vxlan_name(network)
     wanted = rtneigh.Vxlan(
-        name, vni_of(network), underlay.vtep, underlay.port, bridge, mtu_of(network)
+        name, get_vni(network), underlay.vtep, underlay.port, bridge, get_mtu(network)
     )
     found = rtneigh.find_vxlan(netlink, name)
     if found and found[1] == wanted:
@@ -150,7 +150,7 @@ def _create_encrypted(wanted: rtneigh.Vxlan, path: Path) -> None:
 
 def remove_vxlan(netlink: Netlink, network: Network) -> None:
     """Delete the network's VXLAN device, if it exists."""
-    link = netlink.find_link(vxlan_name(network))
+    link = netlink.find_link(make_vxlan_name(network))
     if link is not None:
         netlink.execute(rt.delete_link(link.index))
 
@@ -181,7 +181,7 @@ def sync_peers(
     `known`: what this returned last, unless the kernel is to be asked, which takes longer the more
     there are.
     """
-    found = rtneigh.find_vxlan(netlink, vxlan_name(network))
+    found = rtneigh.find_vxlan(netlink, make_vxlan_name(network))
     if found is None:
         return None
     index, _ = found
@@ -193,8 +193,8 @@ def sync_peers(
     }
     ends = {macs[peer.address]: peer.vtep for peer in far}
     if known is None or known.index != index:
-        told = rtneigh.neighbours(netlink, index, six=network.enable_ipv6)
-        known = Entries(index, told, rtneigh.tunnels(netlink, index))
+        told = rtneigh.list_neighbours(netlink, index, six=network.enable_ipv6)
+        known = Entries(index, told, rtneigh.list_tunnels(netlink, index))
     drops = [
         *(rtneigh.drop_neighbour(index, address) for address in known.macs.keys() - macs),
         *(rtneigh.drop_tunnel(index, mac, known.ends[mac]) for mac in known.ends.keys() - ends),

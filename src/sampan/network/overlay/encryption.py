@@ -107,7 +107,7 @@ class EncryptedPath:
         known, self._known = self._known, None
         private = self._ensure_key().private_bytes_raw()
         news = [
-            wireguard.Peer(base64.b64decode(key), end, port + 1)
+            wireguard.WireGuardPeer(base64.b64decode(key), end, port + 1)
             for end, key in wanted.items()
             if known is None or known.get(end) != key
         ]
@@ -137,7 +137,7 @@ class EncryptedPath:
 
     def _is_able(self) -> bool:
         if self._able is None:
-            self._able = wireguard.is_there()
+            self._able = wireguard.is_supported()
             log.info(fields("overlay.encryption", wireguard=self._able))
         return self._able
 

@@ -29,7 +29,7 @@ from sampan.linux.netlink import Netlink
 from sampan.linux.nft import Nft
 from sampan.linux.sysctl import ensure_sysctl
 from sampan.network.bridge import sandbox
-from sampan.network.controller import Controller
+from sampan.network.controller import SandboxController
 from sampan.network.model import (
     OVERLAY,
     Endpoint,
@@ -39,9 +39,9 @@ from sampan.network.model import (
     PublishedPort,
 )
 from sampan.network.overlay.model import INGRESS_SANDBOX, MeshPort, OverlayState
-from sampan.network.overlay.rules import Surroundings, mesh_text
-from sampan.network.overlay.vips import first_turn
-from sampan.network.ports.publisher import Publisher
+from sampan.network.overlay.rules import IngressFacts, mesh_text
+from sampan.network.overlay.vips import choose_first_backend
+from sampan.network.ports.publisher import PortPublisher
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +51,7 @@ _ANY, _ANY6 = "0.0.0.0", "::"
 
 class Mesh:
     def __init__(
-        self, *, settings: NetworkSettings, controller: Controller, publisher: Publisher
+        self, *, settings: NetworkSettings, controller: SandboxController, publisher: PortPublisher
     ) -> None:
         self._publisher = publisher
         self._path: Path = settings.netns_root / INGRESS_SANDBOX
@@ -92,7 +92,7 @@ class Mesh:
             self._withdrawn.update(keys)
             self.doors += 1
 
-    def let_go(self) -> bool:
+    def release_withdrawn(self) -> bool:
         """Allow withdrawn ports to be published again, once relays have closed them. Return whether
         there were any.
         """
@@ -140,7 +140,7 @@ class Mesh:
         """
         if not namespaces.is_netns(self._path):
             return None
-        face = sandbox.find_face(self._path, ip_interface(state.node_address).network)
+        face = sandbox.find_interface(self._path, ip_interface(state.node_address).network)
         if face is None:
             return None
         address = ip_interface(face.address)
@@ -152,7 +152,7 @@ class Mesh:
             mac=face.mac,
             ipv4=str(address.ip),
             prefix=address.network.prefixlen,
-            host_interface=self._controller.interface_at(face.far_index),
+            host_interface=self._controller.find_interface_name(face.far_index),
             container_name=INGRESS_ENDPOINT,
             driver=OVERLAY,
         )
@@ -175,7 +175,7 @@ class Mesh:
         before = {(port.proto, port.published): set(port.backends) for port in self._ports or ()}
         now = {(port.proto, port.published): set(port.backends) for port in ports}
         self._round += 1
-        turn = first_turn(endpoint.ipv4, self._round)
+        turn = choose_first_backend(endpoint.ipv4, self._round)
         with namespaces.entered_path(self._path), Nft() as nft:
             text = mesh_text(
                 endpoint.interface, ports, turn, _read_surroundings(endpoint.interface)
@@ -227,8 +227,8 @@ class Mesh:
         self.doors += relayed
 
 
-def _read_surroundings(interface: str) -> Surroundings:
+def _read_surroundings(interface: str) -> IngressFacts:
     """Return the subnets and the MTU of the ingress sandbox, in which the thread must be."""
     with Netlink() as netlink:
         subnets = {str(each.network) for _, each in netlink.addresses(version=4)}
-        return Surroundings(tuple(sorted(subnets)), netlink.get_link(interface).mtu)
+        return IngressFacts(tuple(sorted(subnets)), netlink.get_link(interface).mtu)

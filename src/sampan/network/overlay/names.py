@@ -18,7 +18,7 @@ from sampan.network.overlay.model import OverlayService, OverlayState
 Meanings = tuple[Mapping[str, tuple[Endpoint, ...]], Mapping[str, Endpoint]]
 
 
-def meanings(state: OverlayState) -> Meanings:
+def build_names(state: OverlayState) -> Meanings:
     """Return the network's names and addresses as placeholder endpoints: by lower-case name, and by
     address.
     """

@@ -26,9 +26,9 @@ from sampan.lib.atomicfile import write_atomic
 from sampan.lib.log import fields
 from sampan.linux.netlink import Netlink
 from sampan.linux.wireguard import OVERHEAD_BYTES
-from sampan.network.bridge.outlets import Outlets
+from sampan.network.bridge.outlets import GatewayBridge
 from sampan.network.bridge.provision import Provisioner
-from sampan.network.controller import Controller
+from sampan.network.controller import SandboxController
 from sampan.network.model import OVERLAY, Endpoint, EndpointRequest, NetworkSettings, NoSuchNetwork
 from sampan.network.names.table import NameTable
 from sampan.network.networks import NetworkTable
@@ -36,9 +36,9 @@ from sampan.network.overlay import device as overlay_device
 from sampan.network.overlay.encryption import EncryptedPath
 from sampan.network.overlay.mesh import Mesh
 from sampan.network.overlay.model import OPTION_ENCRYPTED, OverlayState, Topology
-from sampan.network.overlay.names import meanings
+from sampan.network.overlay.names import build_names
 from sampan.network.overlay.return_ways import ReturnWays
-from sampan.network.overlay.silence import other_nodes, without
+from sampan.network.overlay.silence import exclude_nodes, list_other_nodes
 from sampan.network.overlay.vips import Served, VirtualAddresses
 
 log = logging.getLogger(__name__)
@@ -55,8 +55,8 @@ class Overlays:
         names: NameTable,
         vips: VirtualAddresses,
         ways: ReturnWays,
-        controller: Controller,
-        outlets: Outlets,
+        controller: SandboxController,
+        outlets: GatewayBridge,
         mesh: Mesh,
     ) -> None:
         self._settings = settings
@@ -94,7 +94,7 @@ class Overlays:
         self._kept = self._topology
         self._set_underlay(self._topology)
         for state in self._topology.networks:
-            self._names.set_far(state.id, *meanings(state))
+            self._names.set_swarm_names(state.id, *build_names(state))
             self._vips.set(state.id, Served(state.vni, state.services, state.ipv6), {})
 
     def resume(self) -> None:
@@ -119,7 +119,7 @@ class Overlays:
         if topology.networks:
             self._try(problems, self._outlets.ensure)
         self._try(problems, self._encrypt, topology.networks)
-        led = without(topology, self._silent)
+        led = exclude_nodes(topology, self._silent)
         for state in led.networks:
             if self._known.get(state.id) != state:
                 self._try(problems, self._apply_one, state)
@@ -149,7 +149,7 @@ class Overlays:
 
     def other_nodes(self) -> dict[str, str]:
         """Return the other nodes' addresses in the ingress network, by tunnel end."""
-        return {peer.vtep: peer.address for peer in other_nodes(self._topology)}
+        return {peer.vtep: peer.address for peer in list_other_nodes(self._topology)}
 
     def _try(self, problems: list[str], step: Callable[..., object], *args: object) -> None:
         try:
@@ -159,14 +159,14 @@ class Overlays:
 
     def _apply_one(self, state: OverlayState) -> None:
         underlay = self._provisioner.underlay
-        bridge = overlay_device.bridge_name(self._settings.overlay_prefix, state.vni)
+        bridge = overlay_device.make_bridge_name(self._settings.overlay_prefix, state.vni)
         network = state.network(bridge, state.mtu or self._compute_mtu(state))
         self._provisioner.adopt(network)
         entries = self._entries.pop(state.id, None)
         self._entries[state.id] = overlay_device.sync_peers(
             self._netlink, network, underlay.vtep, state.peers, entries
         )
-        self._names.set_far(state.id, *meanings(state))
+        self._names.set_swarm_names(state.id, *build_names(state))
         self._vips.set(
             state.id, Served(state.vni, state.services, state.ipv6), self._list_sandboxes(state.id)
         )
@@ -186,7 +186,7 @@ class Overlays:
         """Return the MTU of the interface below the tunnels."""
         if not self._underlay_mtu:
             vtep = self._provisioner.underlay.vtep
-            self._underlay_mtu = overlay_device.underlay_mtu(self._netlink, vtep)
+            self._underlay_mtu = overlay_device.read_underlay_mtu(self._netlink, vtep)
         return self._underlay_mtu
 
     def _encrypt(self, networks: Iterable[OverlayState]) -> None:
@@ -214,7 +214,7 @@ class Overlays:
             if self._controller.containers_on(network.id):  # somebody is still leaving
                 continue
             self._try(problems, self._provisioner.retire, network)
-            self._names.drop_far(network.id)
+            self._names.drop_swarm_names(network.id)
             self._vips.drop(network.id)
             self._known.pop(network.id, None)
             self._entries.pop(network.id, None)
@@ -230,7 +230,7 @@ class Overlays:
         self._mesh.remove()
         self._encryption.remove()
 
-    def lacks_place(self, request: EndpointRequest) -> bool:
+    def needs_swarm_address(self, request: EndpointRequest) -> bool:
         """Return whether the swarm must be asked first: the network is unknown here, or is an
         overlay in which the requested address isn't this node's.
         """

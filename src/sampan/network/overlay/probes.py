@@ -104,7 +104,7 @@ async def ask(door: socket.socket, nodes: Mapping[str, str]) -> set[str]:
     for address in ends:
         # no way to a node is no answer; a full buffer neither
         with suppress(OSError):
-            door.sendto(echo(token), (address, 0))
+            door.sendto(make_echo_request(token), (address, 0))
     await asyncio.sleep(PERIOD_S)
     answered: set[str] = set()
     while True:
@@ -120,7 +120,7 @@ async def ask(door: socket.socket, nodes: Mapping[str, str]) -> set[str]:
             answered.add(ends[sender[0]])
 
 
-def echo(token: bytes) -> bytes:
+def make_echo_request(token: bytes) -> bytes:
     identifier = int.from_bytes(token[:2], "big")
     bare = _HEADER.pack(_ECHO, 0, 0, identifier, 1) + token
     return _HEADER.pack(_ECHO, 0, _compute_checksum(bare), identifier, 1) + token

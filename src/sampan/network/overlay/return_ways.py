@@ -36,16 +36,16 @@ TABLE = "sampan_back"
 _MARK, _MASK = 0x5A000000, 0xFF000000
 
 
-def mark_of(node: str) -> int:
+def derive_mark(node: str) -> int:
     """Return the packet mark for a node's ingress address; it also numbers the node's routing
     table.
     """
     return _MARK | (int(IPv4Address(node)) & ~_MASK)
 
 
-def return_text(interface: str, nodes: Iterable[str]) -> str:
+def render_return_rules(interface: str, nodes: Iterable[str]) -> str:
     """Make the table say exactly this; `interface` leads into ingress."""
-    marks = ", ".join(f"{mac_of(node)} : {mark_of(node):#x}" for node in nodes)
+    marks = ", ".join(f"{mac_of(node)} : {derive_mark(node):#x}" for node in nodes)
     lines = [
         f"add table ip {TABLE}",
         f"delete table ip {TABLE}",
@@ -103,12 +103,12 @@ class ReturnWays:
             ensure_sysctl("net/ipv4/conf/all/src_valid_mark", "1")
             index = netlink.get_link(endpoint.interface).index
             for node in self._nodes:
-                number = mark_of(node)
+                number = derive_mark(node)
                 netlink.execute(replace_default_route(IPv4Address(node), index, table=number))
                 try:
                     netlink.execute(add_mark_rule(number, number))
                 except NetlinkError as error:
                     if error.errno != errno.EEXIST:
                         raise
-            nft.run(return_text(endpoint.interface, self._nodes))
+            nft.run(render_return_rules(endpoint.interface, self._nodes))
         self._written[container_id] = self._nodes

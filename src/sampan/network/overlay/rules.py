@@ -40,7 +40,7 @@ flush chain ip {table} fit
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class IngressFacts:
     """The ingress sandbox's own subnets, and the MTU of the ingress network."""
 
     subnets: tuple[str, ...] = ()
@@ -48,12 +48,12 @@ class Surroundings:
 
 
 def mesh_text(
-    interface: str, ports: Sequence[MeshPort], start: int = 0, around: Surroundings | None = None
+    interface: str, ports: Sequence[MeshPort], start: int = 0, around: IngressFacts | None = None
 ) -> str:
     """Return the commands that write the mesh's whole table; `interface` leads into the ingress
     network.
     """
-    kept = _render_kept_sources(interface, ports, around or Surroundings())
+    kept = _render_kept_sources(interface, ports, around or IngressFacts())
     lines = [_MESH_FRAME.format(table=MESH_TABLE, interface=interface, kept=kept)]
     lines += (
         f"add rule ip {MESH_TABLE} ports {port.proto} dport {port.published}"
@@ -64,7 +64,7 @@ def mesh_text(
     return "".join(lines)
 
 
-def _render_kept_sources(interface: str, ports: Iterable[MeshPort], around: Surroundings) -> str:
+def _render_kept_sources(interface: str, ports: Iterable[MeshPort], around: IngressFacts) -> str:
     kept = [port for port in ports if port.keeps_source]
     lines = [_FIT.format(table=MESH_TABLE)] if kept else []
     if any(port.proto == "tcp" for port in kept):

@@ -38,14 +38,14 @@ class Silence:
             del self._missed[each]
 
 
-def other_nodes(topology: Topology) -> Iterator[OverlayPeer]:
+def list_other_nodes(topology: Topology) -> Iterator[OverlayPeer]:
     """Yield the other nodes' own peers in the ingress network, where they answer probes."""
     for state in topology.networks:
         if state.ingress:
             yield from (one for one in state.peers if one.node and one.vtep != topology.vtep)
 
 
-def without(topology: Topology, silent: Collection[str]) -> Topology:
+def exclude_nodes(topology: Topology, silent: Collection[str]) -> Topology:
     """Return the topology without the tasks behind these tunnel ends; the nodes stay peers, to be
     probed.
     """

@@ -20,14 +20,14 @@ from sampan.lib.dataclass import dataclass
 from sampan.linux import nfchains, nfsets
 from sampan.linux import nfmessages as nf
 from sampan.linux.nfchains import Chain
-from sampan.linux.nfmessages import Message
+from sampan.linux.nfmessages import NftMessage
 from sampan.linux.rtmessages import attr
 from sampan.network.overlay.model import OverlayService
 
 _SERVED, _REFUSED = "served", "refused"
 _L4PROTO = 16  # NFT_META_L4PROTO
 _NAT_PRIORITY = -100
-_RESET = nf.expression("reject", nf.be32(1, 1))
+_RESET = nf.make_expression("reject", nf.be32(1, 1))
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +38,7 @@ class _Family:
 
     ip: str
     family: socket.AddressFamily
-    kind: nfsets.Kind
+    kind: nfsets.AddressType
     destination: tuple[int, int]
     unreachable: bytes
     numbers: int
@@ -54,7 +54,7 @@ class _Family:
 
     @property
     def translate(self) -> bytes:
-        return nf.expression("nat", nf.be32(1, 1), nf.be32(2, self.family), nf.be32(3, 1))
+        return nf.make_expression("nat", nf.be32(1, 1), nf.be32(2, self.family), nf.be32(3, 1))
 
 
 _FOUR = _Family("ip", socket.AF_INET, nfsets.IPV4, (16, 4), b"\x01", 1)
@@ -63,23 +63,23 @@ _SIX = _Family("ip6", socket.AF_INET6, nfsets.IPV6, (24, 16), b"\x03", 1 << 20)
 
 def whole_table(
     vni: int, services: Sequence[OverlayService], start: int = 0, *, six: bool = False
-) -> list[Message]:
+) -> list[NftMessage]:
     """Return the messages that replace one network's tables. With `six`, the network has IPv6."""
-    found = removal(vni, six=six)
+    found = make_removal(vni, six=six)
     for family in _list_families(six=six):
         found += _make_frame(family, vni)
-    return found + changes(vni, (), services, start, six=six)
+    return found + make_changes(vni, (), services, start, six=six)
 
 
-def _make_frame(family: _Family, vni: int) -> list[Message]:
+def _make_frame(family: _Family, vni: int) -> list[NftMessage]:
     table, kind = _name_table(vni), family.kind
     services_chain, unserved, output, prerouting = (
         Chain(family.ip, table, name) for name in ("services", "unserved", "output", "prerouting")
     )
     destination = nf.load_payload(1, *family.destination)
     refused = destination, nfsets.look_up(_REFUSED)
-    tcp = nf.load_meta(_L4PROTO), nf.equals(bytes([socket.IPPROTO_TCP]))
-    unreachable = nf.expression("reject", nf.be32(1, 0), attr(2, family.unreachable))
+    tcp = nf.load_meta(_L4PROTO), nf.compare_register(bytes([socket.IPPROTO_TCP]))
+    unreachable = nf.make_expression("reject", nf.be32(1, 0), attr(2, family.unreachable))
     return [
         nfchains.add_table(family.ip, table),
         nfsets.add_verdicts(kind, table, _SERVED, family.numbers),
@@ -98,14 +98,14 @@ def _make_frame(family: _Family, vni: int) -> list[Message]:
     ]
 
 
-def changes(
+def make_changes(
     vni: int,
     old: Sequence[OverlayService],
     new: Sequence[OverlayService],
     start: int = 0,
     *,
     six: bool = False,
-) -> list[Message]:
+) -> list[NftMessage]:
     """Return the messages that turn the tables for the services `old` into those for `new`."""
     found = []
     for family in _list_families(six=six):
@@ -121,7 +121,7 @@ def _list_family_changes(
     before: dict[str, tuple[str, ...]],
     after: dict[str, tuple[str, ...]],
     start: int,
-) -> list[Message]:
+) -> list[NftMessage]:
     table, kind, pack = _name_table(vni), family.kind, family.pack
     found = []
     for vip, backends in before.items():
@@ -148,7 +148,7 @@ def _list_family_changes(
     return found
 
 
-def removal(vni: int, *, six: bool = False) -> list[Message]:
+def make_removal(vni: int, *, six: bool = False) -> list[NftMessage]:
     """Return the messages that delete one network's tables, whether they exist or not."""
     return [
         change(family.ip, _name_table(vni))
@@ -171,7 +171,7 @@ def _name_chain(family: _Family, vni: int, vip: str) -> Chain:
 
 def _make_balancer(
     family: _Family, chain: Chain, backends: Sequence[str], start: int, number: int
-) -> list[Message]:
+) -> list[NftMessage]:
     """Return the messages for a service's balancing rule; `number` identifies its map in the
     transaction.
     """
@@ -179,5 +179,5 @@ def _make_balancer(
     addresses = [family.pack(one) for one in (*backends[first:], *backends[:first])]
     if len(addresses) == 1:
         return [nfchains.add_rule(chain, nf.load_value(1, addresses[0]), family.translate)]
-    before, choice = nfsets.take_turns(family.kind, chain.table, addresses, number)
+    before, choice = nfsets.make_round_robin(family.kind, chain.table, addresses, number)
     return [*before, nfchains.add_rule(chain, choice, family.translate)]

@@ -27,9 +27,9 @@ from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.linux import namespaces
 from sampan.linux.conntrack import forget_udp_address
-from sampan.linux.nfmessages import Message, commit, open_channel
+from sampan.linux.nfmessages import NftMessage, commit, open_channel
 from sampan.network.overlay.model import OverlayService
-from sampan.network.overlay.vip_rules import changes, removal, whole_table
+from sampan.network.overlay.vip_rules import make_changes, make_removal, whole_table
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ class Channels:
     def __init__(self) -> None:
         self._open: dict[str, socket.socket] = {}  # by container
 
-    def commit(self, container_id: str, path: Path, changes: list[Message]) -> None:
+    def commit(self, container_id: str, path: Path, changes: list[NftMessage]) -> None:
         """Apply the changes as one transaction in the container's sandbox. Raises OSError."""
         if not changes:
             return
@@ -143,7 +143,7 @@ class VirtualAddresses:
         if network_id in self._networks:
             self._write(container_id, path, network_id)
 
-    def take_up(self, container_id: str, path: Path, network_id: str) -> None:
+    def adopt_existing(self, container_id: str, path: Path, network_id: str) -> None:
         """Write the network's rules into a sandbox of an earlier daemon; a failure is only
         logged.
         """
@@ -155,7 +155,7 @@ class VirtualAddresses:
         served = self._networks.get(network_id)
         if served:
             with suppress(FileNotFoundError):
-                self._channels.commit(container_id, path, removal(served.vni, six=served.six))
+                self._channels.commit(container_id, path, make_removal(served.vni, six=served.six))
 
     def forget(self, container_id: str) -> None:
         """Close the container's socket and forget its rules, before its sandbox is removed."""
@@ -185,11 +185,13 @@ class VirtualAddresses:
         """
         served = self._networks[network_id]
         there = self._written.pop((container_id, network_id), None)
-        start = first_turn(container_id, self._round)
+        start = choose_first_backend(container_id, self._round)
         if there is None or (there.vni, there.six) != (served.vni, served.six):
             lacking = whole_table(served.vni, served.services, start, six=served.six)
         else:
-            lacking = changes(served.vni, there.services, served.services, start, six=served.six)
+            lacking = make_changes(
+                served.vni, there.services, served.services, start, six=served.six
+            )
         self._channels.commit(container_id, path, lacking)
         if shrunk:
             with namespaces.entered_path(path):
@@ -198,7 +200,7 @@ class VirtualAddresses:
         self._written[container_id, network_id] = served
 
 
-def first_turn(container_id: str, number: int) -> int:
+def choose_first_backend(container_id: str, number: int) -> int:
     """Return a sandbox's first backend after the change `number`. The kernel counts from 0 after
     each change, which would favour the first backends.
     """

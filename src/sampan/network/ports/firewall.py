@@ -34,11 +34,11 @@ from sampan.network.ports.ruleset import (
     Family,
     LinkRule,
     PortRule,
-    bridge_elements,
-    direct_element,
-    link_element,
-    port_element,
-    removal,
+    render_bridge_elements,
+    render_direct_element,
+    render_link_element,
+    render_port_element,
+    render_removal,
     table_text,
 )
 
@@ -71,7 +71,7 @@ class Firewall:
         for family in (IPV4, IPV6) if self._has_ipv6_table else (IPV4,):
             self._nft.translate(table_text(family, self._table))  # what is there is only added to
 
-    def covers(self, host_ip: str) -> bool:
+    def has_rules_for(self, host_ip: str) -> bool:
         """Return whether rules translate the ports that are published on this host address."""
         return self._six or ":" not in host_ip
 
@@ -96,9 +96,9 @@ class Firewall:
         if self._bridges.get(bridge.name) == bridge:
             return
         self._bridges[bridge.name] = bridge
-        commands = bridge_elements(IPV4, self._table, "add", bridge)
+        commands = render_bridge_elements(IPV4, self._table, "add", bridge)
         if self._has_ipv6_table:
-            commands += bridge_elements(IPV6, self._table, "add", bridge)
+            commands += render_bridge_elements(IPV6, self._table, "add", bridge)
         elif bridge.subnet6 and self._six:
             self._has_ipv6_table = True
             commands += self._render_table(IPV6)
@@ -131,7 +131,7 @@ class Firewall:
         self._open_others()
 
     def _render_additions(self, family: Family, bridge: BridgeRules) -> list[str]:
-        return bridge_elements(family, self._table, "add", bridge)
+        return render_bridge_elements(family, self._table, "add", bridge)
 
     def remove_bridge(self, name: str) -> None:
         self.remove_bridges([name])
@@ -144,7 +144,7 @@ class Firewall:
         commands = self._render_deletions(IPV4, gone)
         twin_goes = self._has_ipv6_table and not self._is_ipv6_needed() and not self._held
         if twin_goes:
-            commands.append(removal(IPV6, self._table))
+            commands.append(render_removal(IPV6, self._table))
         elif self._has_ipv6_table:
             commands += self._render_deletions(IPV6, gone)
         self._commit("".join(commands))
@@ -153,7 +153,9 @@ class Firewall:
 
     def _render_deletions(self, family: Family, bridges: Iterable[BridgeRules]) -> list[str]:
         return [
-            part for one in bridges for part in bridge_elements(family, self._table, "delete", one)
+            part
+            for one in bridges
+            for part in render_bridge_elements(family, self._table, "delete", one)
         ]
 
     def _is_ipv6_needed(self) -> bool:
@@ -164,13 +166,13 @@ class Firewall:
         commands = []
         direct = self._list_direct_targets()
         for rule in rules:
-            if not self.covers(rule.host_ip):
+            if not self.has_rules_for(rule.host_ip):
                 continue
             old = self._ports.get(rule.key)
             if old:
-                commands.append(port_element(self._table, "delete", old))
+                commands.append(render_port_element(self._table, "delete", old))
             self._ports[rule.key] = rule
-            commands.append(port_element(self._table, "add", rule))
+            commands.append(render_port_element(self._table, "add", rule))
         self._commit("".join(commands + self._render_target_changes(direct)))
 
     def restore_ports(self, rules: Iterable[PortRule]) -> None:
@@ -178,7 +180,9 @@ class Firewall:
         written.
         """
         if self._held:
-            self._ports.update((rule.key, rule) for rule in rules if self.covers(rule.host_ip))
+            self._ports.update(
+                (rule.key, rule) for rule in rules if self.has_rules_for(rule.host_ip)
+            )
         else:
             self.add_ports(rules)
 
@@ -187,7 +191,7 @@ class Firewall:
         gone = [rule for rule in rules if self._ports.get(rule.key) == rule]
         for rule in gone:
             del self._ports[rule.key]
-        commands = [port_element(self._table, "delete", rule) for rule in gone]
+        commands = [render_port_element(self._table, "delete", rule) for rule in gone]
         self._commit("".join(commands + self._render_target_changes(direct)))
 
     def _list_direct_targets(self) -> set[tuple[str, str, int]]:
@@ -208,19 +212,19 @@ class Firewall:
 
     def _render_target_changes(self, before: set[tuple[str, str, int]]) -> list[str]:
         now = self._list_direct_targets()
-        gone = [direct_element(self._table, "delete", target) for target in before - now]
-        return gone + [direct_element(self._table, "add", target) for target in now - before]
+        gone = [render_direct_element(self._table, "delete", target) for target in before - now]
+        return gone + [render_direct_element(self._table, "add", target) for target in now - before]
 
     def allow_links(self, links: Iterable[LinkRule]) -> None:
         """Open ports between containers of a bridge that is closed within (`icc` is off)."""
-        fresh = {link for link in links if self.covers(link.source_ip)} - self._links
+        fresh = {link for link in links if self.has_rules_for(link.source_ip)} - self._links
         self._links |= fresh
-        self._commit("".join(link_element(self._table, "add", link) for link in fresh))
+        self._commit("".join(render_link_element(self._table, "add", link) for link in fresh))
 
     def forget_links(self, links: Iterable[LinkRule]) -> None:
         gone = self._links.intersection(links)
         self._links -= gone
-        self._commit("".join(link_element(self._table, "delete", link) for link in gone))
+        self._commit("".join(render_link_element(self._table, "delete", link) for link in gone))
 
     def repair(self, *, own: bool) -> None:
         """Repair our rules after others changed the ruleset. With `own`, write our tables anew."""
@@ -230,7 +234,7 @@ class Firewall:
         else:
             self._open_others()
 
-    def check_silent(self) -> None:
+    def repair_unwatched(self) -> None:
         """Repair the rules whose changes send no notice: iptables-legacy's, firewalld's, and our
         tables after a failure.
         """
@@ -245,8 +249,8 @@ class Firewall:
         self._bridges.clear()
         self._ports.clear()
         self._links.clear()
-        twin = removal(IPV6, self._table) if self._has_ipv6_table else ""
-        self._nft.run(removal(IPV4, self._table) + twin)
+        twin = render_removal(IPV6, self._table) if self._has_ipv6_table else ""
+        self._nft.run(render_removal(IPV4, self._table) + twin)
         self._open_others()
         self._has_ipv6_table = False
 
@@ -279,7 +283,7 @@ class Firewall:
         if wanted:
             parts += self._render_table(IPV6)
         elif self._has_ipv6_table:
-            parts.append(removal(IPV6, self._table))
+            parts.append(render_removal(IPV6, self._table))
         self._failed = True
         self._nft.run("".join(parts))
         self._failed = False
@@ -289,14 +293,14 @@ class Firewall:
     def _render_table(self, family: Family) -> list[str]:
         parts = [table_text(family, self._table)]
         for bridge in self._bridges.values():
-            parts += bridge_elements(family, self._table, "add", bridge)
+            parts += render_bridge_elements(family, self._table, "add", bridge)
         six = family is IPV6
         rules = [rule for rule in self._ports.values() if (":" in rule.host_ip) == six]
-        parts += [port_element(self._table, "add", rule) for rule in rules]
+        parts += [render_port_element(self._table, "add", rule) for rule in rules]
         direct = [target for target in self._list_direct_targets() if (":" in target[0]) == six]
-        parts += [direct_element(self._table, "add", target) for target in direct]
+        parts += [render_direct_element(self._table, "add", target) for target in direct]
         links = [link for link in self._links if (":" in link.source_ip) == six]
-        return parts + [link_element(self._table, "add", link) for link in links]
+        return parts + [render_link_element(self._table, "add", link) for link in links]
 
 
 class Linking:

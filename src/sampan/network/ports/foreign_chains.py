@@ -18,12 +18,12 @@ from pathlib import Path
 
 from sampan.lib.log import fields
 from sampan.linux import nfchains
-from sampan.linux.nfchains import Chain, Hook, Rule
-from sampan.linux.nfmessages import Message, commit
+from sampan.linux.nfchains import Chain, ChainHook, NftRule
+from sampan.linux.nfmessages import NftMessage, commit
 from sampan.network.ports.forward_order import (
     OUR_PREFIX,
     USER_CHAIN,
-    Row,
+    ForwardRule,
     find_user_jump,
     is_closing,
     place_in_iptables,
@@ -39,7 +39,7 @@ _LEFT_ALONE = (OUR_PREFIX, _FIREWALLD)
 _HOST_IPV6 = Path("/proc/thread-self/net/if_inet6")  # missing: the kernel does without
 
 
-Chains = Mapping[Chain, Hook | None]
+Chains = Mapping[Chain, ChainHook | None]
 
 
 class ForeignChains:
@@ -82,7 +82,7 @@ class ForeignChains:
             closing = is_closing([_classify(rule) for rule in rules], "drop" if hook.drops else "")
             own = chain.beside(self._table)
             present = nfchains.list_rules(own) if own in chains else None
-            changes: list[Message] = []
+            changes: list[NftMessage] = []
             if closing and matches and chain.family in families:
                 changes = self._admit(chain, rules, present, matches, keep=keep)
             elif present is not None and not keep:
@@ -95,12 +95,12 @@ class ForeignChains:
     def _admit(
         self,
         chain: Chain,
-        rules: Sequence[Rule],
-        present: Sequence[Rule] | None,
+        rules: Sequence[NftRule],
+        present: Sequence[NftRule] | None,
         matches: Sequence[tuple[str, str]],
         *,
         keep: bool,
-    ) -> list[Message]:
+    ) -> list[NftMessage]:
         own = chain.beside(self._table)
         changes = [nfchains.add_chain(own)] if present is None else []
         there = {rule.interface: rule for rule in present or ()}
@@ -123,19 +123,19 @@ class ForeignChains:
         changes.append(nfchains.jump(chain, self._table, before=before))
         return changes + self._find_own_jumps(chain, rules)
 
-    def _find_own_jumps(self, chain: Chain, rules: Sequence[Rule]) -> list[Message]:
+    def _find_own_jumps(self, chain: Chain, rules: Sequence[NftRule]) -> list[NftMessage]:
         """Return the messages that delete the chain's jumps to our own chain."""
         ours = [rule for rule in rules if _classify(rule).jumps == self._table]
         return [nfchains.delete_rule(chain, rule.handle) for rule in ours]
 
-    def _plan_user_chains(self, chains: Chains) -> list[Message]:
+    def _plan_user_chains(self, chains: Chains) -> list[NftMessage]:
         """Return the messages that restore FORWARD, DOCKER-USER and the jump between them where
         missing.
         """
         changes = []
         for family in ("ip", "ip6") if _HOST_IPV6.exists() else ("ip",):
             forward = Chain(family, _TABLE, _FORWARD)
-            rules: list[Rule] = []
+            rules: list[NftRule] = []
             if forward not in chains:
                 changes += _close(family) if family in self._closed else _open(family)
             else:
@@ -150,7 +150,7 @@ class ForeignChains:
                 changes.append(nfchains.jump(forward, USER_CHAIN, before=first))
         return changes
 
-    def _clean_former(self, chains: Chains) -> list[Message]:
+    def _clean_former(self, chains: Chains) -> list[NftMessage]:
         """Return, the first time only, the messages that delete the commented rules of earlier
         versions.
         """
@@ -167,14 +167,14 @@ class ForeignChains:
         ]
 
 
-def _run(changes: Sequence[Message]) -> None:
+def _run(changes: Sequence[NftMessage]) -> None:
     try:
         commit(changes)
     except OSError as failure:  # they changed it meanwhile: a notice of that follows
         log.warning(fields("firewall.foreign_chain", reason=failure.strerror))
 
 
-def _open(family: str) -> list[Message]:
+def _open(family: str) -> list[NftMessage]:
     """Return the messages that add iptables' FORWARD chain; an existing policy stays."""
     forward = Chain(family, _TABLE, _FORWARD)
     return [
@@ -183,7 +183,7 @@ def _open(family: str) -> list[Message]:
     ]
 
 
-def _close(family: str) -> list[Message]:
+def _close(family: str) -> list[NftMessage]:
     forward = Chain(family, _TABLE, _FORWARD)
     return [
         nfchains.add_table(family, _TABLE),
@@ -196,12 +196,14 @@ def _is_iptables(chain: Chain) -> bool:
     return (chain.table, chain.name) == (_TABLE, _FORWARD)
 
 
-def _classify(rule: Rule) -> Row:
+def _classify(rule: NftRule) -> ForwardRule:
     deciding = [part for part in rule.parts if part[0] not in {"counter", "log"}]
     if len(deciding) != 1:
-        return Row(idle=not deciding)
+        return ForwardRule(idle=not deciding)
     (part,) = deciding
-    if part[0] == "reject" or nfchains.names_target(part, "REJECT"):
-        return Row(ends=True)
+    if part[0] == "reject" or nfchains.is_target(part, "REJECT"):
+        return ForwardRule(ends=True)
     verdict, target = nfchains.read_verdict(part) or (nfchains.ACCEPT, "")
-    return Row(jumps=target if nfchains.is_jump(verdict) else "", ends=verdict == nfchains.DROP)
+    return ForwardRule(
+        jumps=target if nfchains.is_jump(verdict) else "", ends=verdict == nfchains.DROP
+    )

@@ -17,7 +17,7 @@ USER_CHAIN = "DOCKER-USER"
 OUR_PREFIX = "sampan"  # of the tables, and so of these chains, of every engine
 
 
-class Row(NamedTuple):
+class ForwardRule(NamedTuple):
     """One rule of a chain, as far as it matters here."""
 
     jumps: str = ""  # everything goes to this chain
@@ -25,16 +25,16 @@ class Row(NamedTuple):
     idle: bool = False  # counts or logs, decides nothing
 
 
-def is_closing(rows: Sequence[Row], policy: str) -> bool:
+def is_closing(rows: Sequence[ForwardRule], policy: str) -> bool:
     """Return whether the chain drops the packets that none of its rules accepts."""
     return policy.lower() == "drop" or any(row.ends for row in rows)
 
 
-def find_user_jump(rows: Sequence[Row]) -> int | None:
+def find_user_jump(rows: Sequence[ForwardRule]) -> int | None:
     return next((index for index, row in enumerate(rows) if row.jumps == USER_CHAIN), None)
 
 
-def place_in_iptables(rows: Sequence[Row], own: str) -> int | None:
+def place_in_iptables(rows: Sequence[ForwardRule], own: str) -> int | None:
     """Return the index at which the jump to `own` belongs in iptables' FORWARD; None if it stands
     right.
 
@@ -46,7 +46,7 @@ def place_in_iptables(rows: Sequence[Row], own: str) -> int | None:
     return None if ours is not None and ours > after else after + 1
 
 
-def place_in_other(rows: Sequence[Row], own: str) -> int | None:
+def place_in_other(rows: Sequence[ForwardRule], own: str) -> int | None:
     """Return the index at which the jump to `own` belongs in a native nftables chain; None if it
     stands right.
     """
@@ -59,5 +59,5 @@ def place_in_other(rows: Sequence[Row], own: str) -> int | None:
     return end
 
 
-def _find(rows: Sequence[Row], own: str) -> int | None:
+def _find(rows: Sequence[ForwardRule], own: str) -> int | None:
     return next((index for index, row in enumerate(rows) if row.jumps == own), None)

@@ -16,7 +16,7 @@ from pathlib import Path
 from sampan.lib.log import fields
 from sampan.network.ports.forward_order import (
     USER_CHAIN,
-    Row,
+    ForwardRule,
     find_user_jump,
     is_closing,
     place_in_iptables,
@@ -117,7 +117,7 @@ class LegacyChains:
             if rule not in wanted:
                 _run(tool, "-D", self._own, *rule)
 
-    def _place(self, tool: str, rows: Sequence[Row]) -> None:
+    def _place(self, tool: str, rows: Sequence[ForwardRule]) -> None:
         index = place_in_iptables(rows, self._own)
         if index is None:
             return
@@ -136,12 +136,14 @@ class LegacyChains:
                 _run(tool, "-D", *row[1:])
 
 
-def _classify(rule: Sequence[str]) -> Row:
+def _classify(rule: Sequence[str]) -> ForwardRule:
     """Classify a rule as `iptables -S` shows it, without command and chain."""
     if not rule or rule[0] != "-j":
-        return Row(idle=not rule)
+        return ForwardRule(idle=not rule)
     target = rule[1]
-    return Row(jumps=target, ends=target in {"DROP", "REJECT"}, idle=target in _IDLE_TARGETS)
+    return ForwardRule(
+        jumps=target, ends=target in {"DROP", "REJECT"}, idle=target in _IDLE_TARGETS
+    )
 
 
 def _read(path: Path) -> str:

@@ -10,7 +10,7 @@ from sampan.linux.nfchains import list_tables
 from sampan.network.ports.firewall import Firewall
 from sampan.network.ports.foreign_chains import ForeignChains
 from sampan.network.ports.legacy_chains import LegacyChains
-from sampan.network.ports.ruleset import IPV4, IPV6, BridgeRules, LinkRule, PortRule, removal
+from sampan.network.ports.ruleset import IPV4, IPV6, BridgeRules, LinkRule, PortRule, render_removal
 
 
 class NoFirewall(Firewall):
@@ -18,13 +18,15 @@ class NoFirewall(Firewall):
         """Take away what a daemon with other settings has left. DOCKER-USER stays, which is the
         administrator's, and so does a FORWARD that drops: with it the host would be open."""
         there = {family for family, name in list_tables() if name == self._table}
-        here = [removal(family, self._table) for family in (IPV4, IPV6) if family.ip in there]
+        here = [
+            render_removal(family, self._table) for family in (IPV4, IPV6) if family.ip in there
+        ]
         if here:
             self._nft.run("".join(here))
         ForeignChains(self._table, iptables=False).open_for([], six=True)
         LegacyChains(self._table, leads=False).open_for([], six=False)
 
-    def covers(self, _host_ip: str) -> bool:
+    def has_rules_for(self, _host_ip: str) -> bool:
         return False
 
     def release(self) -> None: ...
@@ -49,6 +51,6 @@ class NoFirewall(Firewall):
 
     def repair(self, *, own: bool) -> None: ...
 
-    def check_silent(self) -> None: ...
+    def repair_unwatched(self) -> None: ...
 
     def remove(self) -> None: ...

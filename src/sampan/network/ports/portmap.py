@@ -30,7 +30,7 @@ _TAKEN = frozenset({errno.EADDRINUSE})
 _LISTEN, _BOUND = "0A", "07"  # TCP_LISTEN; an unconnected UDP socket shows TCP_CLOSE
 
 
-def spell(host_ip: str) -> str:
+def format_host_ip(host_ip: str) -> str:
     """Format an address to stand before a port: IPv6 in brackets."""
     return f"[{host_ip}]" if ":" in host_ip else host_ip
 
@@ -39,7 +39,9 @@ class PortAllocated(Internal):
     """Another container has the port (status 500, as with dockerd)."""
 
     def __init__(self, host_ip: str, port: int) -> None:
-        super().__init__(f"Bind for {spell(host_ip)}:{port} failed: port is already allocated")
+        super().__init__(
+            f"Bind for {format_host_ip(host_ip)}:{port} failed: port is already allocated"
+        )
 
 
 class PortTaken(Internal):
@@ -49,14 +51,14 @@ class PortTaken(Internal):
         self, proto: str, host_ip: str, port: int, reason: str, *, owner: str = ""
     ) -> None:
         super().__init__(
-            f"failed to bind host port {spell(host_ip)}:{port}/{proto}: {reason}",
+            f"failed to bind host port {format_host_ip(host_ip)}:{port}/{proto}: {reason}",
             hint=f"{owner} listens there" if owner else "",
         )
         self.host_ip = host_ip
         self.reason = reason
 
 
-class PortsExhausted(Internal):
+class HostPortsExhausted(Internal):
     def __init__(self) -> None:
         super().__init__("all ports are allocated")
 
@@ -91,7 +93,7 @@ class PortReservations:
         for port in self._list_candidates(request):
             with suppress(PortAllocated, PortTaken):
                 return self._hold(request.proto, host_ips, port)
-        raise PortsExhausted
+        raise HostPortsExhausted
 
     def _list_candidates(self, request: PortRequest) -> Iterator[int]:
         if request.host_port:

@@ -28,7 +28,7 @@ from sampan.lib.log import fields
 from sampan.linux.conntrack import forget_udp_ports
 from sampan.network.model import PortRequest, PublishedPort
 from sampan.network.ports.firewall import Firewall
-from sampan.network.ports.portmap import PortReservations, PortTaken, Reservation, spell
+from sampan.network.ports.portmap import PortReservations, PortTaken, Reservation, format_host_ip
 from sampan.network.ports.ruleset import IPV4, IPV6, PortRule
 
 log = logging.getLogger(__name__)
@@ -40,13 +40,13 @@ _BACKLOG = 128
 _ANY_PORT = 1 << 16  # more choice than any range has
 
 
-class Target(NamedTuple):
+class PortTarget(NamedTuple):
     """The addresses of a container that ports lead to; "" for none."""
 
     ipv4: str = ""
     ipv6: str = ""
 
-    def reached_from(self, host_ip: str) -> str:
+    def get_address_for(self, host_ip: str) -> str:
         """Return the container's address for packets to `host_ip`; "" if no rule can translate
         them.
         """
@@ -60,18 +60,18 @@ class Publication:
     """The ports of one container, and the addresses that they lead to."""
 
     ports: list[tuple[Reservation, int]] = field(default_factory=list)  # with container port
-    target: Target = field(default_factory=Target)
+    target: PortTarget = field(default_factory=PortTarget)
 
     def rules(self) -> list[PortRule]:
         found = []
         for held, container_port in self.ports:
-            address = self.target.reached_from(held.host_ip)
+            address = self.target.get_address_for(held.host_ip)
             if address and not held.relayed:
                 found.append(PortRule(held.proto, held.host_ip, held.port, address, container_port))
         return found
 
 
-class Publisher:
+class PortPublisher:
     """The published ports of all containers. With `relay`, relays carry them when the firewall is
     off.
     """
@@ -82,12 +82,12 @@ class Publisher:
         self._reservations = PortReservations()
         self._publications: dict[str, Publication] = {}
 
-    def target(self, container_id: str) -> Target:
+    def target(self, container_id: str) -> PortTarget:
         """Return the addresses that the container's ports lead to. May be called from any
         thread.
         """
         found = self._publications.get(container_id)
-        return found.target if found else Target()
+        return found.target if found else PortTarget()
 
     def choose_relay_target(self, container_id: str, family: socket.AddressFamily) -> str:
         """Return the container's address for a relay, by preference of the client's IP version.
@@ -103,20 +103,20 @@ class Publisher:
     def publish(
         self,
         container_id: str,
-        target: Target,
+        target: PortTarget,
         requests: Sequence[PortRequest],
         default_host_ip: str,
     ) -> tuple[PublishedPort, ...]:
         """Reserve host ports and write rules for all `requests`, or for none. Raises PortAllocated,
         PortTaken, PortsExhausted.
         """
-        six = speaks_ipv6()
+        six = has_host_ipv6()
         taken: dict[int, list[Reservation]] = {}  # by the request's place
         with ExitStack() as undo:
             for index in sorted(
                 range(len(requests)), key=lambda index: _count_choices(requests[index])
             ):
-                addresses = host_addresses(requests[index], target, default_host_ip, six=six)
+                addresses = choose_host_addresses(requests[index], target, default_host_ip, six=six)
                 addresses = self._select_reachable(requests[index].proto, addresses)
                 taken[index] = self._reservations.reserve(requests[index], addresses)
                 if requests[index].relayed:
@@ -139,7 +139,9 @@ class Publisher:
         Unsupported for none.
         """
         found = [
-            address for address in addresses if proto in _RELAYED or self._firewall.covers(address)
+            address
+            for address in addresses
+            if proto in _RELAYED or self._firewall.has_rules_for(address)
         ]
         if not found:
             raise Unsupported(f"publishing {proto} needs rules of the kernel: iptables is off")
@@ -148,7 +150,7 @@ class Publisher:
     def _add(
         self,
         container_id: str,
-        target: Target,
+        target: PortTarget,
         held: list[tuple[Reservation, int]],
         undo: ExitStack,
     ) -> None:
@@ -161,7 +163,9 @@ class Publisher:
         publication = self._publications.setdefault(container_id, Publication(target=target))
         publication.ports += held
 
-    def restore(self, container_id: str, target: Target, ports: Sequence[PublishedPort]) -> None:
+    def restore(
+        self, container_id: str, target: PortTarget, ports: Sequence[PublishedPort]
+    ) -> None:
         """Take up ports published by an earlier daemon, whose rules still work."""
         held: list[tuple[Reservation, int]] = []
         for port in ports:
@@ -176,7 +180,7 @@ class Publisher:
             self._publications[container_id] = Publication(held, target)
             self._firewall.restore_ports(self._publications[container_id].rules())
 
-    def redirect(self, container_id: str, target: Target) -> None:
+    def redirect(self, container_id: str, target: PortTarget) -> None:
         """Lead the container's ports to other addresses of it, or nowhere; or all is as before."""
         publication = self._publications.get(container_id)
         if publication is None or publication.target == target:
@@ -187,7 +191,7 @@ class Publisher:
             self._lead(publication, target)
             undo.pop_all()
 
-    def _lead(self, publication: Publication, target: Target) -> None:
+    def _lead(self, publication: Publication, target: PortTarget) -> None:
         old = publication.rules()
         publication.target = target
         fresh = publication.rules()
@@ -246,7 +250,7 @@ class Publisher:
         return opened
 
     def _is_relayed(self, host_ip: str) -> bool:
-        return ":" in host_ip if self._firewall.covers(IPV4.any) else self._relay
+        return ":" in host_ip if self._firewall.has_rules_for(IPV4.any) else self._relay
 
     def close(self) -> None:
         """Let go of the host's ports; the rules stay."""
@@ -265,7 +269,7 @@ def _count_choices(request: PortRequest) -> int:
     return max(request.host_port_end - request.host_port, 0)
 
 
-def speaks_ipv6() -> bool:
+def has_host_ipv6() -> bool:
     """Return whether the host has IPv6 addresses, at least its own loopback's."""
     try:
         return _LOOPBACK6 in _HOST_IPV6.read_text()
@@ -273,8 +277,8 @@ def speaks_ipv6() -> bool:
         return False
 
 
-def host_addresses(
-    request: PortRequest, target: Target, default: str, *, six: bool = True
+def choose_host_addresses(
+    request: PortRequest, target: PortTarget, default: str, *, six: bool = True
 ) -> list[str]:
     """Return the host's addresses on which to publish a port; `six` means that the host has
     IPv6.
@@ -284,13 +288,13 @@ def host_addresses(
     relayed = request.proto in _RELAYED
     if not request.host_ip and chosen == IPV4.any and six and (target.ipv6 or relayed):
         return [chosen, IPV6.any] if target.ipv4 else [IPV6.any]
-    if not target.reached_from(chosen):
+    if not target.get_address_for(chosen):
         if ":" not in chosen:
             raise Unsupported(f"publishing on {chosen}: the container has no IPv4 address")
         if not relayed:
             raise Unsupported(
-                f"publishing {request.proto} on {spell(chosen)}: only TCP and UDP are relayed"
-                " from there",
+                f"publishing {request.proto} on {format_host_ip(chosen)}:"
+                " only TCP and UDP are relayed from there",
                 hint="publish on 127.0.0.1, or on another address of the host",
             )
     return [chosen]

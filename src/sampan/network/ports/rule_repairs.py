@@ -69,6 +69,6 @@ class RuleRepairs:
         while True:
             await asyncio.sleep(_SILENT_CHECK_S)
             try:
-                await self._call(self._firewall.check_silent)
+                await self._call(self._firewall.repair_unwatched)
             except (OSError, SampanError):
                 log.exception(fields("firewall.repair_failed", table=self._table))

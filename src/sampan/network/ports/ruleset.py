@@ -96,7 +96,7 @@ IPV6 = Family("ip6", "ipv6_addr", "::", "::1", 6, untranslated=_RELAYED)
 ANY_ADDRESSES = frozenset({IPV4.any, IPV6.any})
 
 
-def family_of(address: str) -> Family:
+def get_family(address: str) -> Family:
     return IPV6 if ip_address(address).version == 6 else IPV4
 
 
@@ -151,12 +151,12 @@ def table_text(family: Family, table: str) -> str:
     )
 
 
-def removal(family: Family, table: str) -> str:
+def render_removal(family: Family, table: str) -> str:
     """Return the commands that delete the table, whether it exists or not."""
     return f"add table {family.ip} {table}\ndelete table {family.ip} {table}\n"
 
 
-def bridge_elements(family: Family, table: str, verb: str, bridge: BridgeRules) -> list[str]:
+def render_bridge_elements(family: Family, table: str, verb: str, bridge: BridgeRules) -> list[str]:
     name = f'"{bridge.name}"'
     four = family is IPV4
     subnet = bridge.subnet if four else bridge.subnet6
@@ -175,20 +175,20 @@ def bridge_elements(family: Family, table: str, verb: str, bridge: BridgeRules) 
     return [_render_element(family, table, verb, where, what) for where, what in found]
 
 
-def link_element(table: str, verb: str, link: LinkRule) -> str:
+def render_link_element(table: str, verb: str, link: LinkRule) -> str:
     element = f"{link.source_ip} . {link.target_ip} . {link.proto} . {link.target_port}"
-    return _render_element(family_of(link.source_ip), table, verb, "links", element)
+    return _render_element(get_family(link.source_ip), table, verb, "links", element)
 
 
-def direct_element(table: str, verb: str, target: tuple[str, str, int]) -> str:
+def render_direct_element(table: str, verb: str, target: tuple[str, str, int]) -> str:
     address, proto, port = target
     return _render_element(
-        family_of(address), table, verb, "direct", f"{address} . {proto} . {port}"
+        get_family(address), table, verb, "direct", f"{address} . {proto} . {port}"
     )
 
 
-def port_element(table: str, verb: str, rule: PortRule) -> str:
-    family = family_of(rule.host_ip)
+def render_port_element(table: str, verb: str, rule: PortRule) -> str:
+    family = get_family(rule.host_ip)
     key = f"{rule.proto} . {rule.host_port}"
     name = "ports"
     if rule.host_ip != family.any:

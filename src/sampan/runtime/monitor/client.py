@@ -4,8 +4,8 @@
 `connect` opens connections to a monitor whatever the length of the state folder's path; what is
 said on them is in control.py and, for raw streams, `request_line`.
 
-`end_monitor` kills a monitor that hangs, perhaps with its OCI runtime on a dead disk. Left alone, it
-might wake up and start or remove a container that has another monitor by then.
+`end_monitor` kills a monitor that hangs, perhaps with its OCI runtime on a dead disk. Left alone,
+it might wake up and start or remove a container that has another monitor by then.
 """
 
 import asyncio

@@ -62,7 +62,7 @@ class Listener:
         except BlockingIOError:
             return
         except OSError:  # too many open files: who asked goes on waiting
-            self._loop.rest(self._sock.fileno())
+            self._loop.suspend(self._sock.fileno())
             return
         client = _socket.socket(fileno=fd)
         client.setblocking(False)
@@ -89,7 +89,7 @@ class Listener:
             raise
 
 
-class Control:
+class ControlChannel:
     """A connection of requests and events. `handle(self, request)` answers with `reply`."""
 
     def __init__(
@@ -97,8 +97,8 @@ class Control:
         loop: Loop,
         sock: _socket.socket,
         *,
-        handle: Callable[[Control, Request], None],
-        closed: Callable[[Control], None],
+        handle: Callable[[ControlChannel, Request], None],
+        closed: Callable[[ControlChannel], None],
     ) -> None:
         self._loop = loop
         self._sock = sock

@@ -78,7 +78,7 @@ class ControlConnection(asyncio.Protocol):
         """Send a request and return its answer. Raises MonitorRefused, MonitorSilent and
         MonitorGone.
         """
-        await self.await_word()
+        await self.await_speaking()
         try:
             async with asyncio.timeout(RUNTIME_S if op in _RUNTIME_CALLS else ANSWER_S):
                 return await self._request(op, arguments)
@@ -90,7 +90,7 @@ class ControlConnection(asyncio.Protocol):
         """Note that an answer is overdue; `call` sends nothing until the monitor speaks again."""
         self._speaks.clear()
 
-    async def await_word(self) -> None:
+    async def await_speaking(self) -> None:
         """Wait briefly for a silent monitor to speak. Raises MonitorSilent if it doesn't."""
         if not self._speaks.is_set():
             try:

@@ -12,7 +12,7 @@ import os
 
 from sampan.runtime.monitor import files
 from sampan.runtime.monitor.connections import send_line
-from sampan.runtime.monitor.process import Starter
+from sampan.runtime.monitor.process import ProcessLauncher
 from sampan.runtime.monitor.stdio import Stdio
 
 TYPE_CHECKING = False
@@ -31,8 +31,8 @@ if TYPE_CHECKING:
         children: Children
         runtime: Runtime
 
-        def exec_started(self, name: str, process: Exec) -> None: ...
-        def exec_ended(self, name: str, code: int) -> None: ...
+        def on_exec_start(self, name: str, process: Exec) -> None: ...
+        def on_exec_end(self, name: str, code: int) -> None: ...
 
 
 OUTPUT_GRACE_S = 2.0
@@ -70,9 +70,9 @@ class Exec:
             spool_dir=".",
         )
         try:
-            self._starter = Starter(monitor.runtime, monitor.children, self.stdio, label)
+            self._starter = ProcessLauncher(monitor.runtime, monitor.children, self.stdio, label)
         except OSError:
-            self.stdio.failed()
+            self.stdio.abort()
             raise
         self.stdio.on_change = self._on_output_changed
         self.stdio.resize(*size)
@@ -92,7 +92,7 @@ class Exec:
         os.unlink(self._spec)
         if error is None:
             self.pid = self._starter.pid
-            self._monitor.exec_started(self._name, self)
+            self._monitor.on_exec_start(self._name, self)
             send_line(self._sock, {"ok": {"pid": self.pid}})
         else:
             send_line(self._sock, {"error": error})
@@ -103,8 +103,8 @@ class Exec:
         if self.stdio.drain():
             self.stdio.finish()
         else:
-            self._monitor.loop.later(OUTPUT_GRACE_S, self.stdio.finish)
-        self._monitor.exec_ended(self._name, code)
+            self._monitor.loop.call_later(OUTPUT_GRACE_S, self.stdio.finish)
+        self._monitor.on_exec_end(self._name, code)
 
     def _on_output_changed(self) -> None:
         if self.pid == 0 and self.stdio.ended and not self.stdio.finished:

@@ -25,7 +25,7 @@ class Hangup:
         self._epoll.register(master, select.EPOLLIN | select.EPOLLET)
         self._timer = 0
         if any(events & select.EPOLLIN for _, events in self._epoll.poll(0)):
-            self._timer = loop.later(0, self._end)  # written since the hangup was seen
+            self._timer = loop.call_later(0, self._end)  # written since the hangup was seen
         else:
             loop.watch(self._epoll.fileno(), READ, self._end)
 

@@ -14,7 +14,7 @@ import os
 import time
 
 from sampan.runtime.monitor.lines import LINE_BYTES, has_long_line, split_long
-from sampan.runtime.monitor.rotation import Rotation
+from sampan.runtime.monitor.rotation import LogRotator
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ class Stamp:
         return f"{self._text}.{digits}Z" if digits else f"{self._text}Z"
 
 
-def records(text: bytes, tail: str) -> bytes:
+def encode_lines(text: bytes, tail: str) -> bytes:
     """Encode whole lines (`text` ends with a newline) as JSON records that end in `tail`."""
     between = f'\\n{tail}{{"log":"'
     if len(text.translate(None, _ESCAPED)) == len(text) and _is_utf8(text):
@@ -66,7 +66,7 @@ def _escape(text: str, between: str) -> str:
     return _json.encode_basestring(text.replace("\n", _NEWLINE))[1:-1].replace(_NEWLINE, between)
 
 
-def record(text: bytes, tail: str) -> bytes:
+def encode_record(text: bytes, tail: str) -> bytes:
     """Encode text, with or without a final newline, as one JSON record that ends in `tail`."""
     body = _json.encode_basestring(text.decode("utf-8", "replace"))
     return f'{{"log":{body[:-1]}{tail}'.encode("utf-8", "replace")
@@ -87,7 +87,7 @@ class LogFile:
     ) -> None:
         self._path = path
         self._max_size_bytes = max_size_bytes
-        self._rotation = Rotation(path, max_files=max_files, compress=compress, expect=expect)
+        self._rotation = LogRotator(path, max_files=max_files, compress=compress, expect=expect)
         self._attrs = f'"attrs":{attrs},' if attrs else ""
         self._partial = {"stdout": b"", "stderr": b""}
         self._stamp = Stamp()
@@ -108,14 +108,14 @@ class LogFile:
             self._write_long(stream, text, tail)
             return
         self._partial[stream] = text[end:]
-        self._append(records(text[:end], tail))
+        self._append(encode_lines(text[:end], tail))
 
     def flush(self) -> None:
         """Log the last lines of streams that ended without a newline."""
         for stream, text in self._partial.items():
             if text:
                 self._partial[stream] = b""
-                self._append(record(text, self._format_tail(stream)))
+                self._append(encode_record(text, self._format_tail(stream)))
 
     def close(self) -> None:
         self.flush()
@@ -133,7 +133,7 @@ class LogFile:
         whole = last.endswith(b"\n")
         self._partial[stream] = b"" if whole else last
         done = pieces if whole else pieces[:-1]
-        self._append(b"".join(record(piece, tail) for piece in done))
+        self._append(b"".join(encode_record(piece, tail) for piece in done))
 
     def _append(self, data: bytes) -> None:
         """Write records, rotating before the first that begins at or beyond the limit."""

@@ -122,7 +122,7 @@ class QueueWriter:
             position, since = present, time.monotonic()
         if self._is_full():
             if time.monotonic() - since < STALL_S:
-                self._timer = self._loop.later(POLL_S, lambda: self._poll(position, since))
+                self._timer = self._loop.call_later(POLL_S, lambda: self._poll(position, since))
                 return
             self._begin_dropping()
         self.holds_back = False

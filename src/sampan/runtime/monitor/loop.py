@@ -63,7 +63,7 @@ class Loop:
             else:
                 self._poll.unregister(fd)
 
-    def rest(self, fd: int, seconds: float = REST_S) -> None:
+    def suspend(self, fd: int, seconds: float = REST_S) -> None:
         """Give `fd` no events for a while, not even those that can't be left out (POLLHUP)."""
         handler = self._handlers.get(fd)
         if handler is None or fd in self._resting:
@@ -76,9 +76,9 @@ class Loop:
                 self._resting.remove(fd)
                 self._poll.register(fd, self._events[fd])
 
-        self.later(seconds, wake)
+        self.call_later(seconds, wake)
 
-    def later(self, seconds: float, callback: Callable[[], None]) -> int:
+    def call_later(self, seconds: float, callback: Callable[[], None]) -> int:
         """Call once after `seconds`; the number returned goes to `cancel`."""
         self._serial += 1
         self._timers[self._serial] = (time.monotonic() + seconds, callback)
@@ -93,7 +93,7 @@ class Loop:
             self._forgotten.clear()
             for fd, events in ready:
                 if fd not in self._forgotten and not self.guard(self._handlers[fd], events):
-                    self.rest(fd)
+                    self.suspend(fd)
             self._fire()
 
     def guard(self, callback: Callable[..., object], *arguments: object) -> bool:

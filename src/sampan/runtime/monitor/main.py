@@ -28,14 +28,14 @@ import os
 import time
 
 from sampan.runtime.monitor import exitfile, files, plainjson, runningfile
-from sampan.runtime.monitor.connections import SOCKET_NAME, Control, Listener, send_line
+from sampan.runtime.monitor.connections import SOCKET_NAME, ControlChannel, Listener, send_line
 from sampan.runtime.monitor.execs import Exec, read_streams
 from sampan.runtime.monitor.faults import Faults, write_trace
 from sampan.runtime.monitor.logfile import LogFile
 from sampan.runtime.monitor.loop import Children, Loop
 from sampan.runtime.monitor.oci import Runtime
 from sampan.runtime.monitor.oom import OomWatch
-from sampan.runtime.monitor.process import Starter
+from sampan.runtime.monitor.process import ProcessLauncher
 from sampan.runtime.monitor.quick import QuickRuntime
 from sampan.runtime.monitor.stdio import Stdio
 
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 OUTPUT_GRACE_S = 2.0  # a pipe that someone else keeps open is read this long after the exit
 
 
-class Monitor:
+class ContainerMonitor:
     def __init__(self, task: dict[str, object], control: int, program: int) -> None:
         self.loop = Loop()
         self.loop.report = Faults(self._tell).report
@@ -78,9 +78,11 @@ class Monitor:
         self._exit: dict[str, object] | None = None
         self._early_exit: tuple[int, int] | None = None
         self._execs: dict[str, Exec] = {}
-        self._controls: list[Control] = []
-        self._holder: Control | None = None  # who paused the container for as long as it's there
-        self._asking: list[tuple[Control, Request]] = []  # until launching is decided
+        self._controls: list[ControlChannel] = []
+        self._holder: ControlChannel | None = (
+            None  # who paused the container for as long as it's there
+        )
+        self._asking: list[tuple[ControlChannel, Request]] = []  # until launching is decided
         self._listener = Listener(self.loop, self._on_client)
         self._add_control(_socket.socket(fileno=control))
         self._controls[0].send({"event": "ready"})
@@ -94,16 +96,16 @@ class Monitor:
 
         cache = settings.pop("cache")
         file = LogFile(**cache, expect=self.children.expect) if cache else None
-        return QueueWriter(self.loop, settings, file, lambda: self.stdio.log_changed())  # noqa: PLW0108 - stdio is made later
+        return QueueWriter(self.loop, settings, file, lambda: self.stdio.resume_after_log())  # noqa: PLW0108 - stdio is made later
 
     # -- clients
 
     def _add_control(self, sock: _socket.socket) -> None:
         self._controls.append(
-            Control(self.loop, sock, handle=self._handle, closed=self._on_control_closed)
+            ControlChannel(self.loop, sock, handle=self._handle, closed=self._on_control_closed)
         )
 
-    def _on_control_closed(self, control: Control) -> None:
+    def _on_control_closed(self, control: ControlChannel) -> None:
         self._controls.remove(control)
         if control is self._holder:
             self._thaw()
@@ -128,7 +130,7 @@ class Monitor:
         for control in list(self._controls):
             control.send(event)
 
-    def _handle(self, control: Control, request: Request) -> None:
+    def _handle(self, control: ControlChannel, request: Request) -> None:
         match request.get("op"):
             case "launch":
                 self._launch(control, request)
@@ -152,7 +154,7 @@ class Monitor:
             case other:
                 control.reply(request, error=f"unknown request {other}")
 
-    def _hold(self, control: Control, request: Request) -> None:
+    def _hold(self, control: ControlChannel, request: Request) -> None:
         """Pause the container until `control` resumes it or is closed, since the daemon may die."""
 
         def paused(code: int, text: str) -> None:
@@ -169,7 +171,7 @@ class Monitor:
         self.runtime.capture(["resume", self.id], lambda _code, _text: None)
 
     @staticmethod
-    def _answer(control: Control, request: Request, code: int, text: str) -> None:
+    def _answer(control: ControlChannel, request: Request, code: int, text: str) -> None:
         if code:
             control.reply(request, error=text or f"status {code}")
         else:
@@ -183,7 +185,7 @@ class Monitor:
             "exit": self._exit,
         }
 
-    def _kill(self, control: Control, request: Request) -> None:
+    def _kill(self, control: ControlChannel, request: Request) -> None:
         number = int(str(request["signal"]))
         name = request.get("exec")
         running = self._execs.get(str(name)) if name else None
@@ -207,7 +209,7 @@ class Monitor:
 
     # -- the container's own process
 
-    def _launch(self, control: Control, request: Request) -> None:
+    def _launch(self, control: ControlChannel, request: Request) -> None:
         if self._state != "created":
             control.reply(request, error=f"the task is {self._state}")
             return
@@ -218,8 +220,8 @@ class Monitor:
             self.loop.report(error)
             self._abandon(control, request, "create", f"{type(error).__name__}: {error}")
 
-    def _create(self, control: Control, request: Request) -> None:
-        starter = Starter(self.runtime, self.children, self.stdio, "init")
+    def _create(self, control: ControlChannel, request: Request) -> None:
+        starter = ProcessLauncher(self.runtime, self.children, self.stdio, "init")
         moments = [time.monotonic_ns()]  # before and between the calls of the runtime, and after
 
         def created(error: str | None) -> None:
@@ -251,7 +253,7 @@ class Monitor:
             ["create", "--bundle", self._bundle], [self.id], done=created, exited=self._on_exit
         )
 
-    def _abandon(self, control: Control, request: Request, step: str, error: str) -> None:
+    def _abandon(self, control: ControlChannel, request: Request, step: str, error: str) -> None:
         """Delete a container whose launch failed, then answer the request with the error."""
         self._state = "failed"
 
@@ -283,7 +285,7 @@ class Monitor:
             "exited_ns": exited_ns,
             "oom_killed": self._was_out_of_memory or self._oom.kills > 0,
         }
-        self.loop.later(OUTPUT_GRACE_S, self._record)
+        self.loop.call_later(OUTPUT_GRACE_S, self._record)
         if self.stdio.drain():
             self._record()
 
@@ -337,10 +339,10 @@ class Monitor:
             send_line(sock, {"error": f"exec: {error.strerror}"})
             sock.close()
 
-    def exec_started(self, name: str, process: Exec) -> None:
+    def on_exec_start(self, name: str, process: Exec) -> None:
         self._execs[name] = process
 
-    def exec_ended(self, name: str, code: int) -> None:
+    def on_exec_end(self, name: str, code: int) -> None:
         del self._execs[name]
         self._tell({"event": "exec-exit", "id": name, "code": code})
 
@@ -367,7 +369,7 @@ def main(state: str, control: int, program: int = -1) -> None:
         _signal.signal(number, _signal.SIG_IGN)
     try:
         task = plainjson.decode(files.read("task.json"))
-        Monitor(task, control, program).loop.run()
+        ContainerMonitor(task, control, program).loop.run()
         os.unlink(SOCKET_NAME)
     except FileNotFoundError:
         return

@@ -25,7 +25,7 @@ LINGER_S = 600.0  # after the container's end a client may read nothing for this
 CHUNK_BYTES = 1 << 16
 
 
-class Outlet:
+class AttachedClient:
     """An attached client's socket. `streams` names the wanted outputs: 1, 2 or both."""
 
     def __init__(
@@ -35,7 +35,7 @@ class Outlet:
         *,
         streams: frozenset[int],
         spool_dir: str,
-        changed: Callable[[Outlet], None],
+        changed: Callable[[AttachedClient], None],
     ) -> None:
         self.streams = streams
         self.closed = False
@@ -84,14 +84,14 @@ class Outlet:
         self._queued += len(data)
         self._flush()
         if self.holds_back and not self._timer:
-            self._timer = self._loop.later(STALL_S, self._check_stall)
+            self._timer = self._loop.call_later(STALL_S, self._check_stall)
 
     def finish(self) -> None:
         """Close the connection as soon as all queued output is sent."""
         if not self.closed and not self._finishing:
             self._finishing = True
             self._loop.cancel(self._timer)
-            self._timer = self._loop.later(LINGER_S, self._check_linger)
+            self._timer = self._loop.call_later(LINGER_S, self._check_linger)
             self._flush()
 
     def close(self) -> None:
@@ -198,7 +198,7 @@ class Outlet:
             return
         idle_s = time.monotonic() - self._progress
         if idle_s < STALL_S:
-            self._timer = self._loop.later(STALL_S - idle_s, self._check_stall)
+            self._timer = self._loop.call_later(STALL_S - idle_s, self._check_stall)
             return
         try:
             self._spool = os.open(self._spool_dir, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, 0o600)
@@ -210,7 +210,7 @@ class Outlet:
     def _check_linger(self) -> None:
         idle_s = time.monotonic() - self._progress
         if idle_s < LINGER_S:
-            self._timer = self._loop.later(LINGER_S - idle_s, self._check_linger)
+            self._timer = self._loop.call_later(LINGER_S - idle_s, self._check_linger)
         else:
             self.close()
 

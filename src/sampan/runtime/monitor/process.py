@@ -1,8 +1,8 @@
 """Bringing a process up through the OCI runtime: the container's first one, or an exec.
 
-A `Starter` runs one runtime call (`create` or `exec --detach`) with the process's own stdio,
-collects the pid it leaves behind and, for a terminal, the pty. Its outcome is given to `done`
-exactly once: an error text, or None with `pid` set; then, later, the exit code to `exited`.
+A `ProcessLauncher` runs one runtime call (`create` or `exec --detach`) with the process's own
+stdio, collects the pid it leaves behind and, for a terminal, the pty. Its outcome is given to
+`done` exactly once: an error text, or None with `pid` set; then, later, the exit code to `exited`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-class Starter:
+class ProcessLauncher:
     """A launcher of one process through the OCI runtime."""
 
     def __init__(self, runtime: Runtime, children: Children, stdio: Stdio, name: str) -> None:
@@ -48,7 +48,7 @@ class Starter:
             try:
                 error = self._finish(code)
             except OSError as failure:  # too many files, say
-                error = self.stdio.failed() or str(failure.strerror)
+                error = self.stdio.abort() or str(failure.strerror)
             done(error)
             if error is None:
                 self._children.expect(self.pid, exited)
@@ -70,13 +70,13 @@ class Starter:
         pid = self._read_pid()
         if code == 0 and pid and (master >= 0 or self._console is None):
             self.pid = pid
-            self.stdio.started(master)
+            self.stdio.connect(master)
             return None
         said = ""
         if master >= 0:  # its last step speaks to the terminal already
             said = read_now(master)
             os.close(master)
-        return self.stdio.failed() or said or f"the OCI runtime ended with status {code}"
+        return self.stdio.abort() or said or f"the OCI runtime ended with status {code}"
 
     def _read_pid(self) -> int:
         try:

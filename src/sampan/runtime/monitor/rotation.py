@@ -32,7 +32,7 @@ _LEVEL = 1  # of zlib: logs are repetitive, and the container's own work comes f
 _NICE = 10
 
 
-class Rotation:
+class LogRotator:
     """The rotation of one log. `expect` reports a compressing child's end; without it, call
     `settle`.
     """
@@ -116,7 +116,7 @@ class Rotation:
         except OSError:  # no more processes: it stays as it is
             child = -1
         if child == 0:
-            pack(source, target)
+            compress_in_child(source, target)
         os.close(source)
         os.close(target)
         if child < 0:
@@ -149,7 +149,7 @@ class Rotation:
         _unlink(self._part)
 
 
-def pack(source: int, target: int) -> NoReturn:
+def compress_in_child(source: int, target: int) -> NoReturn:
     """Compress `source` into `target` in a forked child, and exit."""
     status = 1
     try:

@@ -19,7 +19,7 @@ import termios
 
 from sampan.runtime.monitor.hangup import Hangup
 from sampan.runtime.monitor.loop import READ, Loop
-from sampan.runtime.monitor.outlet import Outlet
+from sampan.runtime.monitor.outlet import AttachedClient
 from sampan.runtime.monitor.stdin import Stdin
 
 TYPE_CHECKING = False
@@ -52,7 +52,7 @@ def read_now(fd: int) -> str:
 
 
 class Stdio:
-    """A process's streams: made before the process, connected by `started`, ended by `drain`."""
+    """A process's streams: made before the process, connected by `connect`, ended by `drain`."""
 
     def __init__(
         self,
@@ -65,7 +65,7 @@ class Stdio:
         spool_dir: str,
     ) -> None:
         self.terminal = terminal
-        self.outlets: list[Outlet] = []
+        self.outlets: list[AttachedClient] = []
         self.finished = False
         self.on_change: Callable[[], object] = _do_nothing  # the output ended, or a client went
         self._loop = loop
@@ -114,7 +114,7 @@ class Stdio:
             os.close(fd)
         self._child_ends = ()
 
-    def started(self, master: int) -> None:
+    def connect(self, master: int) -> None:
         """Begin to read the started process's output. `master` is the pty, or -1."""
         self.close_child_ends()
         if self.terminal:
@@ -130,7 +130,7 @@ class Stdio:
         self._pipes = {}
         self._update_input()
 
-    def failed(self) -> str:
+    def abort(self) -> str:
         """Close all streams of a process that didn't start, and return the runtime's error
         output.
         """
@@ -142,9 +142,11 @@ class Stdio:
         self._finish()
         return said
 
-    def attach(self, sock: _socket.socket, *, streams: frozenset[int], stdin: bool) -> Outlet:
+    def attach(
+        self, sock: _socket.socket, *, streams: frozenset[int], stdin: bool
+    ) -> AttachedClient:
         """Add a client and return its outlet, which sends nothing before its `start`."""
-        outlet = Outlet(
+        outlet = AttachedClient(
             self._loop,
             sock,
             streams=streams,
@@ -240,7 +242,7 @@ class Stdio:
                     outlet.close()
         self._hold()
 
-    def log_changed(self) -> None:
+    def resume_after_log(self) -> None:
         """Resume reading if the log no longer holds the output back."""
         self._hold()
 
@@ -265,7 +267,7 @@ class Stdio:
         if not self._sources:
             self.on_change()
 
-    def _on_outlet_changed(self, outlet: Outlet) -> None:
+    def _on_outlet_changed(self, outlet: AttachedClient) -> None:
         if outlet.closed and outlet in self.outlets:
             self.outlets.remove(outlet)
             self.on_change()

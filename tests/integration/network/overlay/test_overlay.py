@@ -264,7 +264,7 @@ async def test_encrypted_networks_are_encrypted_or_none(swarm):
         ),
         ipv6=True,
     )
-    if wireguard.is_there():
+    if wireguard.is_supported():
         await swarm.tell(state)
         await near.run(SHELL, SHELL_ADDRESS, ipv6=six[SHELL_ADDRESS])
         await far.run(FAR, FAR_ADDRESS, ipv6=six[FAR_ADDRESS])
@@ -313,7 +313,7 @@ async def test_what_others_took_from_the_tunnel_is_put_back(front):
 
     def known():
         with Netlink() as netlink:
-            return rtneigh.neighbours(netlink, netlink.get_link("ox1001").index)
+            return rtneigh.list_neighbours(netlink, netlink.get_link("ox1001").index)
 
     for damage in (spoil, remove):
         front.wires.inside(0, damage)

@@ -17,7 +17,7 @@ from sampan.linux.rtmessages import NetlinkError
 from sampan.network.bridge.sandbox import LOOPBACK_INDEX, create_sandbox
 from sampan.network.overlay import channels, vips
 from sampan.network.overlay.model import OverlayService
-from sampan.network.overlay.vip_rules import changes, removal, whole_table
+from sampan.network.overlay.vip_rules import make_changes, make_removal, whole_table
 from sampan.network.overlay.vips import Served, VirtualAddresses
 
 pytestmark = pytest.mark.integration
@@ -72,9 +72,9 @@ def test_connections_take_turns(reached):
     assert [reached("10.0.1.2") for _ in range(3)] == ["10.0.1.4", "10.0.1.3", "10.0.1.4"]
     with pytest.raises(ConnectionRefusedError):
         reached("10.0.1.9")
-    commit(changes(VNI, [WEB], [LONE]))
+    commit(make_changes(VNI, [WEB], [LONE]))
     assert [reached("10.0.1.2") for _ in range(2)] == ["10.0.1.3"] * 2
-    commit(removal(VNI))
+    commit(make_removal(VNI))
     assert reached("10.0.1.2") == "10.0.1.2"
 
 
@@ -99,10 +99,10 @@ def test_ipv6_addresses_take_turns_beside_ipv4(sandbox):
         with pytest.raises(ConnectionRefusedError):
             reached("fd00::9")
         fewer = replace(six, backends6=("fd00::4",))
-        commit(changes(VNI, [six, idle], [fewer, idle], six=True))
+        commit(make_changes(VNI, [six, idle], [fewer, idle], six=True))
         assert reached("fd00::2")[1] == "fd00::4"
         forget_udp_address("fd00::2")
-    commit(removal(VNI, six=True))
+    commit(make_removal(VNI, six=True))
     assert list_tables() == set()
 
 
@@ -110,8 +110,8 @@ def test_ipv6_addresses_take_turns_beside_ipv4(sandbox):
 @pytest.mark.parametrize("old", [[], [WEB], [LONE], [NONE], [ROUND_ROBIN]])
 def test_a_change_leads_to_the_same_table_and_costs_what_has_changed(sandbox, old, new):
     commit(whole_table(VNI, [*OTHERS, *old]))
-    change = changes(VNI, [*OTHERS, *old], [*new, *OTHERS])
-    assert len(change) == len(changes(VNI, old, new))
+    change = make_changes(VNI, [*OTHERS, *old], [*new, *OTHERS])
+    assert len(change) == len(make_changes(VNI, old, new))
     commit(change)
     changed = listed()
     commit(whole_table(VNI, [*OTHERS, *new]))
@@ -145,7 +145,7 @@ def test_what_couldnt_be_written_is_written_the_next_time(sandbox, reached, monk
     with monkeypatch.context() as patched:
         patched.setattr(channels, "commit", refuse)
         addresses.set("n", served, {"c": sandbox})
-        addresses.take_up("c", sandbox, "n")  # nor does it keep a daemon from starting
+        addresses.adopt_existing("c", sandbox, "n")  # nor does it keep a daemon from starting
     assert reached("10.0.1.2") == "10.0.1.2"
     addresses.set("n", served, {"c": sandbox})
     assert reached("10.0.1.2") == "10.0.1.3"

@@ -3,14 +3,16 @@ from pathlib import Path
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.network.bridge.default_bridge import settle
+from sampan.network.bridge.default_bridge import apply_bridge_settings
 from sampan.network.model import NetworkSettings, Pool
 
 BRIDGE = Pool("10.9.0.0/16", "10.9.0.1")
 
 
 def settled(*, adopted=False, **settings):
-    return settle(BRIDGE, NetworkSettings(netns_root=Path("/n"), **settings), adopted=adopted)
+    return apply_bridge_settings(
+        BRIDGE, NetworkSettings(netns_root=Path("/n"), **settings), adopted=adopted
+    )
 
 
 def test_range_and_gateway_are_as_set():

@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.network.bridge.interface_settings import lacks_ipv6, settings_of, switch_ipv6_off
+from sampan.network.bridge.interface_settings import is_ipv6_off, lacks_ipv6, list_interface_sysctls
 from sampan.network.model import OPTION_SYSCTLS
 
 
@@ -11,11 +11,11 @@ def options(text):
 
 def test_the_interfaces_name_is_put_in():
     text = "net.ipv4.conf.IFNAME.log_martians=1,net.ipv6.neigh.ifname.gc_stale_time=30"
-    assert settings_of(options(text), "eth0.5") == [
+    assert list_interface_sysctls(options(text), "eth0.5") == [
         ("net/ipv4/conf/eth0.5/log_martians", "1"),
         ("net/ipv6/neigh/eth0.5/gc_stale_time", "30"),
     ]
-    assert settings_of({}, "eth0") == []
+    assert list_interface_sysctls({}, "eth0") == []
 
 
 @pytest.mark.parametrize(
@@ -33,12 +33,12 @@ def test_the_interfaces_name_is_put_in():
 )
 def test_what_is_no_setting_of_an_interface_is_refused(text):
     with pytest.raises(InvalidArgument, match="unrecognised network interface sysctl"):
-        settings_of(options(text), "eth0")
+        list_interface_sysctls(options(text), "eth0")
 
 
 def test_ipv6_that_is_switched_off():
-    assert switch_ipv6_off(options("net.ipv6.conf.IFNAME.disable_ipv6=1"))
-    assert not switch_ipv6_off(options("net.ipv6.conf.IFNAME.disable_ipv6=0"))
-    assert not switch_ipv6_off({})
+    assert is_ipv6_off(options("net.ipv6.conf.IFNAME.disable_ipv6=1"))
+    assert not is_ipv6_off(options("net.ipv6.conf.IFNAME.disable_ipv6=0"))
+    assert not is_ipv6_off({})
     assert lacks_ipv6({"net.ipv6.conf.all.disable_ipv6": "1"})
     assert not lacks_ipv6({"net.ipv6.conf.all.disable_ipv6": "0", "net.ipv4.ip_forward": "1"})

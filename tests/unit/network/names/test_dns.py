@@ -37,8 +37,8 @@ def test_servers_that_give_up_are_known():
     packet = query("x")
     question = dns.parse_question(packet)
     codes = {code: dns.reply(packet, question, code=code) for code in (0, 2, 3, 5)}
-    assert [code for code, found in codes.items() if dns.refused(found)] == [2, 5]
-    assert dns.refused(b"")
+    assert [code for code, found in codes.items() if dns.is_failure(found)] == [2, 5]
+    assert dns.is_failure(b"")
 
 
 def test_question_is_parsed():

@@ -1,4 +1,9 @@
-from sampan.network.names.files import hostname_file, hosts_file, reachable_nameservers, resolv_conf
+from sampan.network.names.files import (
+    hostname_file,
+    hosts_file,
+    list_reachable_nameservers,
+    resolv_conf,
+)
 
 
 def test_hosts_has_the_fixed_lines_then_extra_then_own():
@@ -36,7 +41,9 @@ def test_resolv_conf_takes_over_what_the_host_says():
 
 
 def test_loopback_servers_are_left_out_and_replaced_if_none_is_left():
-    assert reachable_nameservers("nameserver 127.0.0.53\nnameserver 10.0.0.1\n") == ["10.0.0.1"]
+    assert list_reachable_nameservers("nameserver 127.0.0.53\nnameserver 10.0.0.1\n") == [
+        "10.0.0.1"
+    ]
     assert resolv_conf("nameserver ::1\n") == "nameserver 8.8.8.8\nnameserver 8.8.4.4\n"
 
 

@@ -4,9 +4,9 @@ import pytest
 
 from sampan.network.names.table import NameTable, View
 from sampan.network.overlay.model import MeshPort, OverlayName, OverlayService, OverlayState
-from sampan.network.overlay.names import meanings
-from sampan.network.overlay.return_ways import mark_of, return_text
-from sampan.network.overlay.rules import Surroundings, mesh_text
+from sampan.network.overlay.names import build_names
+from sampan.network.overlay.return_ways import derive_mark, render_return_rules
+from sampan.network.overlay.rules import IngressFacts, mesh_text
 
 WEB = OverlayService("web", ("www",), "10.0.1.2", ("10.0.1.3", "10.0.1.4"))
 
@@ -32,7 +32,7 @@ def test_ports_of_the_mesh() -> None:
 
 def test_a_port_that_keeps_its_clients_addresses() -> None:
     ports = [MeshPort("tcp", 8080, 80, ("10.0.0.5",), keeps_source=True)]
-    text = mesh_text("eth0", ports, around=Surroundings(("10.0.0.0/24", "172.18.0.0/16"), 1450))
+    text = mesh_text("eth0", ports, around=IngressFacts(("10.0.0.0/24", "172.18.0.0/16"), 1450))
     assert rules(text, "leave") == [
         (
             'oifname "eth0" ip saddr != { 10.0.0.0/24, 172.18.0.0/16 }'
@@ -44,13 +44,13 @@ def test_a_port_that_keeps_its_clients_addresses() -> None:
 
 
 def test_answers_go_back_through_the_node_that_was_asked() -> None:
-    text = return_text("eth0", ["10.0.0.2", "10.0.0.3"])
+    text = render_return_rules("eth0", ["10.0.0.2", "10.0.0.3"])
     assert rules(text, "come")[0] == (
         'iifname "eth0" ct direction original ct mark set ether saddr map '
         "{ 02:42:0a:00:00:02 : 0x5a000002, 02:42:0a:00:00:03 : 0x5a000003 }"
     )
-    assert mark_of("10.0.0.3") == 0x5A000003
-    assert not rules(return_text("eth0", []), "come")
+    assert derive_mark("10.0.0.3") == 0x5A000003
+    assert not rules(render_return_rules("eth0", []), "come")
 
 
 STATE = OverlayState(
@@ -85,11 +85,11 @@ STATE = OverlayState(
 )
 def test_names(name: str, expected: set[str]) -> None:
     table = NameTable()
-    table.set_far("n", *meanings(STATE))
+    table.set_swarm_names("n", *build_names(STATE))
     found = table.resolve(View({"n": "front"}), name)
     assert {endpoint.ipv4 for endpoint in found} == expected
     assert table.resolve(View({"other": "front"}), name) == ()
-    table.drop_far("n")
+    table.drop_swarm_names("n")
     assert table.resolve(View({"n": "front"}), name) == ()
 
 
@@ -99,5 +99,5 @@ def test_names(name: str, expected: set[str]) -> None:
 )
 def test_reverse(address: str, name: str) -> None:
     table = NameTable()
-    table.set_far("n", *meanings(STATE))
+    table.set_swarm_names("n", *build_names(STATE))
     assert table.reverse(View({"n": "front"}), address) == name

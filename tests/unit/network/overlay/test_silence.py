@@ -12,8 +12,8 @@ from sampan.network.overlay.model import (
     OverlayState,
     Topology,
 )
-from sampan.network.overlay.probes import NodeWatch, echo
-from sampan.network.overlay.silence import MISSED, MORE, Silence, other_nodes, without
+from sampan.network.overlay.probes import NodeWatch, make_echo_request
+from sampan.network.overlay.silence import MISSED, MORE, Silence, exclude_nodes, list_other_nodes
 from simulation.virtual import run
 
 
@@ -42,13 +42,13 @@ def topology() -> Topology:
 
 def test_nothing_leads_to_a_silent_node_that_can_still_be_asked() -> None:
     whole = topology()
-    led = without(whole, {"192.0.2.3"})
+    led = exclude_nodes(whole, {"192.0.2.3"})
     assert led.networks[0].services[0].backends == ("10.0.1.2", "10.0.1.3")
     assert [task.address for task in led.networks[0].tasks] == ["10.0.1.2", "10.0.1.3"]
     assert led.mesh[0].backends == ("10.0.0.12", "10.0.0.13")
     assert led.networks[0].peers == whole.networks[0].peers
-    assert [peer.address for peer in other_nodes(led)] == ["10.0.0.3", "10.0.0.4"]
-    assert without(whole, frozenset()) is whole
+    assert [peer.address for peer in list_other_nodes(led)] == ["10.0.0.3", "10.0.0.4"]
+    assert exclude_nodes(whole, frozenset()) is whole
 
 
 def test_one_lost_answer_is_no_silence_and_the_first_answer_ends_it() -> None:
@@ -98,7 +98,7 @@ async def _nowhere(*_):
 
 
 def test_a_question_has_a_right_checksum() -> None:
-    message = echo(bytes(range(16)))
+    message = make_echo_request(bytes(range(16)))
     words = [int.from_bytes(message[at : at + 2], "big") for at in range(0, len(message), 2)]
     total = sum(words)
     while total >> 16:

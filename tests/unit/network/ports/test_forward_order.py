@@ -1,14 +1,14 @@
 import pytest
 
 from sampan.network.ports.forward_order import (
-    Row,
+    ForwardRule,
     is_closing,
     place_in_iptables,
     place_in_other,
 )
 
-RULE, DROP, LOG = Row(), Row(ends=True), Row(idle=True)
-USER, OURS, NEIGHBOUR = Row("DOCKER-USER"), Row("sampan"), Row("sampan_1")
+RULE, DROP, LOG = ForwardRule(), ForwardRule(ends=True), ForwardRule(idle=True)
+USER, OURS, NEIGHBOUR = ForwardRule("DOCKER-USER"), ForwardRule("sampan"), ForwardRule("sampan_1")
 
 
 @pytest.mark.parametrize(

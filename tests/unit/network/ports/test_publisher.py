@@ -2,9 +2,13 @@ import pytest
 
 from sampan.errors import Unsupported
 from sampan.network.model import PortRequest
-from sampan.network.ports.publisher import Target, host_addresses
+from sampan.network.ports.publisher import PortTarget, choose_host_addresses
 
-BOTH, FOUR, SIX = Target("10.0.0.2", "fd00::2"), Target("10.0.0.2"), Target("", "fd00::2")
+BOTH, FOUR, SIX = (
+    PortTarget("10.0.0.2", "fd00::2"),
+    PortTarget("10.0.0.2"),
+    PortTarget("", "fd00::2"),
+)
 
 
 @pytest.mark.parametrize(
@@ -21,19 +25,19 @@ BOTH, FOUR, SIX = Target("10.0.0.2", "fd00::2"), Target("10.0.0.2"), Target("", 
     ],
 )
 def test_a_port_is_published_where_it_can_be_reached(target, host_ip, default, expected):
-    assert host_addresses(PortRequest("tcp", 80, host_ip), target, default) == expected
+    assert choose_host_addresses(PortRequest("tcp", 80, host_ip), target, default) == expected
 
 
 def test_ipv6_where_the_host_speaks_it_and_somebody_carries_it():
     plain = PortRequest("tcp", 80)
-    assert host_addresses(plain, BOTH, "0.0.0.0", six=False) == ["0.0.0.0"]
-    assert host_addresses(PortRequest("udp", 80), FOUR, "0.0.0.0") == ["0.0.0.0", "::"]
-    assert host_addresses(PortRequest("sctp", 80), FOUR, "0.0.0.0") == ["0.0.0.0"]
+    assert choose_host_addresses(plain, BOTH, "0.0.0.0", six=False) == ["0.0.0.0"]
+    assert choose_host_addresses(PortRequest("udp", 80), FOUR, "0.0.0.0") == ["0.0.0.0", "::"]
+    assert choose_host_addresses(PortRequest("sctp", 80), FOUR, "0.0.0.0") == ["0.0.0.0"]
 
 
 def test_what_neither_rules_nor_relays_carry_is_refused():
     with pytest.raises(Unsupported, match="the container has no IPv4 address"):
-        host_addresses(PortRequest("tcp", 80, "127.0.0.1"), SIX, "0.0.0.0")
+        choose_host_addresses(PortRequest("tcp", 80, "127.0.0.1"), SIX, "0.0.0.0")
     for target, host_ip in ((BOTH, "::1"), (FOUR, "fd01::1")):
         with pytest.raises(Unsupported, match="only TCP and UDP are relayed"):
-            host_addresses(PortRequest("sctp", 80, host_ip), target, "0.0.0.0")
+            choose_host_addresses(PortRequest("sctp", 80, host_ip), target, "0.0.0.0")

@@ -8,15 +8,15 @@ from sampan.network.ports.ruleset import (
     IPV6,
     BridgeRules,
     PortRule,
-    bridge_elements,
-    port_element,
+    render_bridge_elements,
+    render_port_element,
     table_text,
 )
 
 
 def test_each_family_has_its_own_subnet():
     rules = BridgeRules("br0", "10.0.0.0/24", "fd00::/64", icc=False)
-    four, six = (bridge_elements(family, "t", "add", rules) for family in (IPV4, IPV6))
+    four, six = (render_bridge_elements(family, "t", "add", rules) for family in (IPV4, IPV6))
     assert four == [
         'add element ip t bridges { "br0" }\n',
         "add element ip t subnets { 10.0.0.0/24 }\n",
@@ -25,17 +25,19 @@ def test_each_family_has_its_own_subnet():
 
 
 def test_internal_bridge_is_not_masqueraded_and_marked():
-    found = bridge_elements(IPV4, "t", "add", BridgeRules("br0", "10.0.0.0/24", internal=True))
+    found = render_bridge_elements(
+        IPV4, "t", "add", BridgeRules("br0", "10.0.0.0/24", internal=True)
+    )
     assert [line.split()[4] for line in found] == ["bridges", "internal", "intra"]
 
 
 def test_source_address_and_trusted_interfaces_of_a_bridge():
     rules = BridgeRules("br0", "10.0.0.0/24", source="192.0.2.1", trusted=("eth1",))
-    added, gone = (bridge_elements(IPV4, "t", verb, rules)[3:] for verb in ("add", "delete"))
+    added, gone = (render_bridge_elements(IPV4, "t", verb, rules)[3:] for verb in ("add", "delete"))
     trusted = 'element ip t trusted { "eth1" . "br0" }\n'
     assert added == ["add element ip t sources { 10.0.0.0/24 : 192.0.2.1 }\n", f"add {trusted}"]
     assert gone == ["delete element ip t sources { 10.0.0.0/24 }\n", f"delete {trusted}"]
-    assert len(bridge_elements(IPV4, "t", "add", replace(rules, internal=True))) == 3
+    assert len(render_bridge_elements(IPV4, "t", "add", replace(rules, internal=True))) == 3
 
 
 @pytest.mark.parametrize(
@@ -49,8 +51,8 @@ def test_source_address_and_trusted_interfaces_of_a_bridge():
 )
 def test_port_stands_in_the_map_of_its_address(host_ip, target, element):
     rule = PortRule("tcp", host_ip, 8080, target, 80)
-    assert port_element("t", "add", rule) == f"add element {element}\n"
-    assert " : " not in port_element("t", "delete", rule)
+    assert render_port_element("t", "add", rule) == f"add element {element}\n"
+    assert " : " not in render_port_element("t", "delete", rule)
 
 
 def test_only_ipv6_leaves_the_hosts_loopback_alone():

@@ -155,7 +155,7 @@ def test_a_compressor_that_takes_too_long_is_given_up_at_the_end(path, monkeypat
         time.sleep(20)
         os._exit(0)
 
-    monkeypatch.setattr(rotation, "pack", sleepy)
+    monkeypatch.setattr(rotation, "compress_in_child", sleepy)
     monkeypatch.setattr(rotation, "CLOSE_S", 0.05)
     log = LogFile(str(path), max_size_bytes=500, max_files=3, compress=True)
     for number in range(20):

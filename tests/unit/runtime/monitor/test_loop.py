@@ -13,7 +13,7 @@ class Trial:
 
     def run(self, seconds: float = 0.05) -> None:
         self.loop.running = True
-        self.loop.later(seconds, lambda: setattr(self.loop, "running", False))
+        self.loop.call_later(seconds, lambda: setattr(self.loop, "running", False))
         self.loop.run()
 
 
@@ -39,15 +39,15 @@ def test_a_resting_descriptor_comes_back_and_may_be_forgotten_and_changed():
     calls = []
     trial.loop.watch(read, READ, lambda _: calls.append(os.read(read, 10)))
     os.write(write, b"x")
-    trial.loop.rest(read, 0.02)
+    trial.loop.suspend(read, 0.02)
     trial.loop.change(read, 0)
     trial.run()
     assert calls == []
-    trial.loop.rest(read, 0.01)
+    trial.loop.suspend(read, 0.01)
     trial.loop.change(read, READ)
     trial.run()
     assert calls == [b"x"]
-    trial.loop.rest(read)
+    trial.loop.suspend(read)
     trial.loop.forget(read)
     trial.loop.watch(read, READ, lambda _: calls.append(os.read(read, 10)))
     os.write(write, b"y")
@@ -61,7 +61,7 @@ def test_timers_and_callbacks_of_children_may_fail():
     trial = Trial()
     children = Children(trial.loop)
     statuses = []
-    trial.loop.later(0, lambda: 1 / 0)
+    trial.loop.call_later(0, lambda: 1 / 0)
     for callback in (lambda _: 1 / 0, statuses.append):
         children.expect(os.posix_spawn("/bin/true", ["true"], {}), callback)
     while not statuses:

@@ -14,7 +14,7 @@ def test_what_a_monitor_starts_has_none_of_its_environment(tmp_path, monkeypatch
         loop.running = False
 
     Runtime([str(program)], Children(loop)).capture(["delete"], done)
-    loop.later(10, lambda: setattr(loop, "running", False))
+    loop.call_later(10, lambda: setattr(loop, "running", False))
     loop.run()
     ((code, text),) = ended
     names = {line.partition("=")[0] for line in text.splitlines()}

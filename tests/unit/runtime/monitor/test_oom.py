@@ -15,12 +15,12 @@ def test_a_kill_is_told_once_though_its_group_is_just_going_away(events):
     told = []
     watch = OomWatch(Loop(), str(events), lambda: told.append(1))
     watch.begin()
-    watch.look()
+    watch.check()
     assert told == []
     events.write_text("max 9\noom 1\noom_kill 1\n")
     events.unlink()
-    watch.look()
-    watch.look()
+    watch.check()
+    watch.check()
     watch.end()
     assert told == [1]
 

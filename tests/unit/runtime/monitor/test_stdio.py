@@ -44,7 +44,7 @@ class Process:
 
     def step(self, seconds: float = 0.02) -> None:
         self.loop.running = True
-        self.loop.later(seconds, lambda: setattr(self.loop, "running", False))
+        self.loop.call_later(seconds, lambda: setattr(self.loop, "running", False))
         self.loop.run()
 
 
@@ -54,7 +54,7 @@ def test_stdout_comes_before_stderr_when_both_are_there(tmp_path):
     _, out, err = process.stdio.child_ends
     os.write(err, b"err\n")
     os.write(out, b"out\n")
-    process.stdio.started(-1)
+    process.stdio.connect(-1)
     process.step()
     process.stdio.finish()
     assert log.written == [("stdout", b"out\n"), ("stderr", b"err\n")]
@@ -74,7 +74,7 @@ def test_a_log_that_fails_keeps_nothing_from_clients(tmp_path):
 
     process.stdio.outlets.append(Client())
     os.write(process.stdio.child_ends[1], b"out\n")
-    process.stdio.started(-1)
+    process.stdio.connect(-1)
     process.step()
     process.stdio.finish()
     assert sent == [b"\x01\0\0\0\0\0\0\x04out\n"]
@@ -88,7 +88,7 @@ def terminal(tmp_path):
     process = Process(tmp_path, Log(), terminal=True)
     master, slave = pty.openpty()
     path = os.ttyname(slave)
-    process.stdio.started(master)
+    process.stdio.connect(master)
     yield process, slave, path
     process.stdio.finish()
 
