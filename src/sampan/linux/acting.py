@@ -1,7 +1,7 @@
-"""A thread that makes files for somebody else, with all the powers that it has.
+"""Let a thread create files as another user, while it keeps its capabilities.
 
-A file system whose owners are shifted (see userns.py) has no place for files of this machine's
-root: making one fails with EOVERFLOW. The file system's own root can make them.
+On an id-mapped mount (userns.py) this machine's root has no id, so creating a file fails with
+EOVERFLOW. The mount's own root can create it.
 """
 
 from collections.abc import Iterator

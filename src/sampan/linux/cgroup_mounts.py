@@ -1,4 +1,4 @@
-"""Hierarchies of version 1 that somebody else has brought to life.
+"""Mount the version 1 hierarchies that another program has activated.
 
 systemd in a privileged container mounts the controllers that the machine leaves alone. All of the
 machine's processes are in such a hierarchy from then on; with the machine's /sys/fs/cgroup bound
@@ -36,7 +36,7 @@ class HierarchyMounts:
         self._seen = ""
 
     def complete(self) -> None:
-        """Mount what has an empty mount point. A part of each start: one read, as a rule."""
+        """Mount each active hierarchy whose mount point is empty. Usually this costs one read."""
         with open(self._memberships) as source:  # noqa: PTH123 - a third of what a Path takes
             found = source.read()
         if found == self._seen:

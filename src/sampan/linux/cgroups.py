@@ -243,6 +243,7 @@ def render_v1_settings(limits: Limits) -> dict[str, str]:
 
 
 def v2_settings(limits: Limits) -> dict[str, str]:
+    """Return the limits as texts by version 2's file names."""
     settings: dict[str, str] = {}
 
     def limit(name: str, value: int | None) -> None:

@@ -1,9 +1,9 @@
-"""Memory that the C library keeps for later, given back to the machine.
+"""Return memory that the C library keeps after `free` to the kernel.
 
-A build, a push or a start of many containers takes megabytes for a moment. glibc keeps what is
-freed between pieces that are still in use; `malloc_trim` gives back each free page of it. It also
-gives threads heaps of their own, up to eight for each processor, and each of them keeps something:
-`share_one_heap` is for programs whose threads mostly wait. Other C libraries have nothing to do.
+A build, a push or many starts take megabytes for a moment. glibc keeps freed memory that lies
+between used pieces; `malloc_trim` returns its free pages. glibc also gives threads their own heaps,
+up to eight for each processor, which `share_one_heap` prevents. With other C libraries both do
+nothing.
 """
 
 import ctypes

@@ -31,6 +31,7 @@ class Chain(NamedTuple):
     name: str
 
     def beside(self, name: str) -> "Chain":
+        """Return the chain with this name in the same table."""
         return self._replace(name=name)
 
     def __str__(self) -> str:
@@ -62,6 +63,7 @@ def list_tables() -> set[tuple[str, str]]:
 
 
 def list_chains() -> dict[Chain, ChainHook | None]:
+    """Return all chains, each with its hook; None for a chain that is only jumped to."""
     found = {}
     for family, data in nf.ask(nf.GET_CHAIN):
         entry = dict(attributes(data))

@@ -140,6 +140,7 @@ def _pack_body(message: NftMessage) -> bytes:
 
 
 def be32(kind: int, value: int) -> bytes:
+    """Pack an attribute with a 32-bit number in network byte order."""
     return attr(kind, struct.pack(">I", value))
 
 
@@ -162,17 +163,20 @@ def compare_register(value: bytes) -> bytes:
 
 @_remembered
 def load_meta(key: int) -> bytes:
+    """Return the expression that loads a packet's meta value (NFT_META_*) into register 1."""
     return make_expression("meta", be32(2, key), be32(1, 1))
 
 
 @_remembered
 def load_payload(header: int, offset: int, length: int) -> bytes:
+    """Return the expression that loads bytes of a packet's header into register 1."""
     places = be32(2, header), be32(3, offset), be32(4, length)
     return make_expression("payload", be32(1, 1), *places)
 
 
 @_remembered
 def load_value(register: int, value: bytes) -> bytes:
+    """Return the expression that loads a constant into a register."""
     return make_expression("immediate", be32(1, register), nest(2, attr(1, value)))
 
 

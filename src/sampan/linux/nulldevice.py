@@ -1,8 +1,8 @@
-"""/dev/null for processes that an OCI runtime starts.
+"""Open /dev/null for processes that an OCI runtime starts.
 
-crun gives the standard streams to the container's user. If one of them is the machine's own
-/dev/null, everybody's belongs to that user from then on. Through a read-only mount of it, reading
-and writing work as ever, and the kernel refuses to change its owner, which crun takes.
+crun changes the owner of the standard streams to the container's user. If one of them is the
+machine's /dev/null, that changes it for everybody. Through a read-only mount, reading and writing
+work as usual, but the kernel refuses the change of owner, and crun accepts that.
 """
 
 import os

@@ -106,10 +106,12 @@ class Request:
 
 
 def attr(kind: int, data: bytes) -> bytes:
+    """Pack one netlink attribute, padded to four bytes."""
     return struct.pack("=HH", len(data) + 4, kind) + data + b"\0" * (-len(data) % 4)
 
 
 def nest(kind: int, *parts: bytes) -> bytes:
+    """Pack an attribute that holds other attributes."""
     return attr(kind | _NLA_NESTED, b"".join(parts))
 
 
@@ -118,6 +120,7 @@ def pack_text(kind: int, value: str) -> bytes:
 
 
 def u32(kind: int, value: int) -> bytes:
+    """Pack an attribute with a 32-bit number in the host's byte order."""
     return attr(kind, struct.pack("=I", value))
 
 

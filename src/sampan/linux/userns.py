@@ -1,11 +1,11 @@
-"""A user namespace for containers, and files of this machine as seen from it.
+"""The containers' user namespace, and id-mapped mounts for it.
 
-Its root is an ordinary user outside (idmap.py says which), and whatever the namespace owns is what
-that root may rule: so the containers' network namespaces are made in it. It lives as long as the
-process that was started for it (nsmaker.py) or anybody in it.
+The namespace's root is an ordinary user outside (idmap.py). It has power only over namespaces that
+this one owns, so the containers' network namespaces are created inside it, by a helper process
+(nsmaker.py). The namespace lives as long as that process or any container in it.
 
-Files needn't be given to those users: `show` mounts a directory once more, with owners shifted
-(Linux 5.12; ext4, xfs, btrfs and others). What lies on the disk has the owners that containers see.
+Files keep on disk the owners that containers see: `show` mounts a directory a second time with
+shifted owners (Linux 5.12; ext4, xfs, btrfs and others).
 """
 
 import os

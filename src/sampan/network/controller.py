@@ -98,6 +98,7 @@ class SandboxController:
         return found.view if found else View()
 
     def containers_on(self, network_id: str) -> dict[str, Endpoint]:
+        """Return the endpoints in a network, by container id."""
         return {
             container_id: found.endpoints[network_id]
             for container_id, found in self._sandboxes.items()
@@ -156,6 +157,7 @@ class SandboxController:
     # --- endpoints ---------------------------------------------------------------------------
 
     def check(self, request: EndpointRequest) -> None:
+        """Raise InvalidArgument or Denied for a request that its network can't satisfy."""
         endpoints.check_request(self._table.get(request.network_id), request)
 
     def join(
@@ -255,6 +257,7 @@ class SandboxController:
         self._unsettled.settle(container_id)
 
     def leave(self, container_id: str, network_id: str) -> Endpoint:
+        """Disconnect the container from a network and return the removed endpoint."""
         network = self._table.get(network_id)
         found = self._sandboxes.get(container_id)
         if found is None or network.id not in found.endpoints:
@@ -268,6 +271,9 @@ class SandboxController:
         return endpoint
 
     def _take_out(self, container_id: str, found: Sandbox, endpoint: Endpoint) -> None:
+        """Remove an endpoint from a living sandbox, and move its ports and default routes to the
+        others.
+        """
         before = endpoints.list_default_routes(found.endpoints.values())
         self._forget(found, endpoint)
         led = set(self._publisher.target(container_id)) - {""}
@@ -285,6 +291,7 @@ class SandboxController:
         return PortTarget(four.ipv4 if four else "", six.ipv6 if six else "")
 
     def _refresh_view(self, found: Sandbox) -> None:
+        """Compute anew which networks, links and host names the sandbox's resolver sees."""
         networks = {end.network_id: end.network_name for end in found.endpoints.values()}
         links = {
             (end.network_id, alias.lower()): name.lower()
@@ -323,6 +330,9 @@ class SandboxController:
     def publish(
         self, container_id: str, endpoint: Endpoint, requests: Sequence[PortRequest]
     ) -> tuple[PublishedPort, ...]:
+        """Publish ports towards the container's bridge addresses; return none if it has no bridge
+        that leads outside.
+        """
         found = self._sandboxes[container_id]
         target = self._choose_ports_target(found)
         if not any(target):

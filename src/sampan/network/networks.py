@@ -78,6 +78,7 @@ class NetworkTable:
         self._networks = {key: one for key, one in self._networks.items() if key not in gone}
 
     def subnets(self, *, without: str = "") -> list[Net]:
+        """Return the subnets in use by all networks but the one with the id `without`."""
         return [
             ip_network(pool.subnet)
             for network in self._networks.values()

@@ -158,6 +158,7 @@ class NetworkService:
         return await self._call(self._controller.remove_unused, identifiers)
 
     async def containers_on(self, network_id: str) -> dict[str, Endpoint]:
+        """Return the endpoints in a network, by container id."""
         return await self._call(self._controller.containers_on, network_id)
 
     async def address_counts(self, network_id: str) -> dict[str, tuple[int, int]]:
@@ -197,6 +198,9 @@ class NetworkService:
         return self._settings.netns_root / container_id
 
     async def destroy_sandbox(self, container_id: str) -> None:
+        """Stop the container's resolver and relays, release its ports and addresses, and drop its
+        namespace.
+        """
         await self._resolvers.forget(container_id)
         await self._relays.stop(container_id)
         await self._call(self._destroy_sandbox, container_id)
@@ -323,6 +327,7 @@ class NetworkService:
     async def publish(
         self, container_id: str, endpoint: Endpoint, requests: Sequence[PortRequest]
     ) -> tuple[PublishedPort, ...]:
+        """Publish all of the ports or none, and start the relays that they need."""
         ports = await self._call(self._controller.publish, container_id, endpoint, requests)
         try:
             await self._relays.ensure(container_id, ports)

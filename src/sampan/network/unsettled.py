@@ -1,11 +1,11 @@
-"""Endpoints that a running container gains or loses, noted until its record says the same.
+"""Note on disk which endpoint a running container is gaining or losing.
 
-The kernel's side of an endpoint and the container's record can't change at one moment. A daemon
-that is killed in between leaves an interface that no record knows; this says which one it is::
+The kernel and the container's record can't change at the same moment. A daemon that is killed in
+between leaves an interface that no record names, and the next daemon finds it by this note:
 
     <root>/<container's id>     the endpoint, as JSON; one at a time
 
-A note of an endpoint that the record has says nothing. After a reboot all of them are outdated.
+A note is ignored if the record has its endpoint, and after a reboot.
 """
 
 from contextlib import suppress

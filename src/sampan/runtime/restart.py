@@ -63,6 +63,7 @@ def after_exit(
 
 
 def _decide(policy: RestartSettings, exit_code: int, restart_count: int) -> tuple[bool, str]:
+    """Return whether the policy wants a restart, and the reason."""
     match policy.Name:
         case "always" | "unless-stopped":
             return True, f"policy {policy.Name}"

@@ -57,6 +57,9 @@ class SealedPrograms:
 
 
 def _seal(path: str) -> int | None:
+    """Copy an ELF program into a sealed memory file and return a read-only descriptor; None on
+    failure.
+    """
     try:
         program = Path(path).read_bytes()
         if not program.startswith(_ELF):

@@ -108,6 +108,7 @@ class Task:
         self._waking = asyncio.get_running_loop().create_task(self._wake(answer))
 
     async def _wake(self, answer: Awaitable[dict[str, Any]]) -> None:
+        """Wait for a silent monitor's state, and take over an exit that happened meanwhile."""
         with contextlib.suppress(MonitorGone):  # `_on_lost` goes on then
             facts = await answer
             log.info(fields("monitor answers again", id=self.id, state=facts["state"]))
@@ -322,6 +323,7 @@ class Task:
         self._exec_exits.clear()
 
     async def _recover(self) -> None:
+        """Reconnect to the monitor, or kill the container if the monitor is gone."""
         if not await self._reconnect():
             await self._bury()
 

@@ -59,10 +59,10 @@ __all__ = [
     "TaskStream",
 ]
 
-PATIENCE_S = 5.0  # with all silent monitors together, since the engine's start waits for them
+PATIENCE_S = 5.0  # for all silent monitors together, since the engine's start waits for them
 LEAST_PATIENCE_S = 0.5
-START_PATIENCE_S = 2.0  # with one that may be about to say how a start went
-DELETE_PATIENCE_S = 20.0  # with runtimes that can't end what the kernel holds, all together
+START_PATIENCE_S = 2.0  # for a monitor that may be about to report a launch's result
+DELETE_PATIENCE_S = 20.0  # for all hanging calls of `runtime delete` together
 LEAST_DELETE_PATIENCE_S = 1.0
 
 log = logging.getLogger(__name__)

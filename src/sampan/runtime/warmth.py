@@ -1,10 +1,10 @@
-"""Keeps processes' moves between control groups quick while some are to be expected.
+"""Keep moves of processes between control groups quick while a start is expected.
 
-The first move of a process after a quiet time waits for an RCU grace period, 5 to 15 ms, and so do
-all others on the machine meanwhile (cgroup_threadgroup_rwsem). For some 15 ms after it moves take
-microseconds. An OCI runtime makes up to a dozen of them, one after the other, for each container
-and each exec. So this process moves into the group where it is, for the side effect alone, again
-and again from the first sign of a start (a client's ping) until the runtime has done its part.
+The first move after a quiet time waits 5 to 15 ms for an RCU grace period
+(cgroup_threadgroup_rwsem). For about 15 ms afterwards, moves take microseconds. An OCI runtime
+makes up to a dozen moves for each container and each exec. So from the first sign of a start (a
+client's ping) until the runtime is done, the daemon keeps moving itself into its own group, only
+for this side effect.
 """
 
 import os

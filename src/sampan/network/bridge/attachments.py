@@ -1,9 +1,9 @@
 """Create and remove endpoints in the kernel: addresses, interfaces and default routes.
 
-Owned by the networking thread; `controller` keeps the books of who is where. `attach` is done
-wholly or not at all. An endpoint that is abandoned (its sandbox is dropped) goes in the background
-and may answer for its address a little longer; whoever gets the address next waits until it is
-gone.
+Owned by the networking thread; controller.py records which container has which endpoint. `attach`
+undoes everything if one step fails. When a sandbox is dropped, the kernel removes its interfaces in
+the background, and they may answer for their addresses a little longer. So such an interface is
+deleted explicitly before its address is given out again.
 """
 
 import logging

@@ -1,14 +1,12 @@
 """Connect sandboxes that are only in overlay networks to the outside, through docker_gwbridge.
 
-An overlay has no gateway: the host isn't in it. So a sandbox that joins one (unless it is internal)
-gets an endpoint in a bridge network of this node besides, by which its default route goes and its
-host-mode ports come. Engine and clients don't see that endpoint among the container's networks.
+An overlay has no gateway, since the host isn't in it. So a sandbox that joins an overlay that isn't
+internal also gets an endpoint in this local bridge network, called its outlet. The outlet carries
+the default route and ports published in host mode. Clients don't see it among the container's
+networks, and containers don't reach each other through it.
 
-The endpoint isn't stored: after a restart it is read from the sandbox. It stays while the sandbox
-is in such an overlay, and yields the default route to any other network that leads outside.
-
-Containers of the bridge don't reach each other there. A network of that name that exists already,
-with a subnet of the user's choice, is used as it is.
+The outlet isn't stored: after a restart it is read from the sandbox. It yields the default route to
+any other network that leads outside. An existing network named docker_gwbridge is used as it is.
 """
 
 from collections.abc import Iterable

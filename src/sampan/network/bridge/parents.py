@@ -1,4 +1,4 @@
-"""The parent of a macvlan or ipvlan network: found, or made where the name says how.
+"""Find or create the parent interface of a macvlan or ipvlan network.
 
     eth0           an interface of the host, taken as it is
     eth0.10        the VLAN 10 of eth0; made if missing, and then removed with the network

@@ -1,9 +1,8 @@
 """Create and remove networks in the kernel: bridges, firewall rules and address pools.
 
-Owned by the networking thread. `start` brings the machine in line with the documents and makes the
-three predefined networks; the default bridge follows the daemon's settings, all others their
-documents. A network that can't be made to stand leaves nothing: every step pushes its undo before
-it is done, as it may fail after half of it.
+Owned by the networking thread. `start` brings the machine in line with the stored networks and
+creates the three predefined ones. The default bridge follows the daemon's settings, all others
+their documents. Each step pushes its undo before it runs, since it may fail half-way.
 """
 
 import logging

@@ -100,6 +100,7 @@ def truncate(answer: bytes, question: DnsQuestion) -> bytes:
 
 
 def make_failure(packet: bytes, question: DnsQuestion) -> bytes:
+    """Build a SERVFAIL answer to the query."""
     return reply(packet, question, code=SERVFAIL)
 
 

@@ -1,18 +1,15 @@
 """Bring the swarm's networks on this node to the state that the swarm describes.
 
-`apply` takes a complete `Topology` and does the difference: networks that come stand up (bridge,
-tunnel), peers become entries of the tunnel's tables, names and virtual addresses are replaced, the
-mesh follows, networks that go are taken down as soon as nobody here is in them. It may be called
-with the same topology any number of times. What fails is told, and done by a later call; it never
-keeps the rest from being done.
+`apply` takes a complete `Topology` and applies the difference: it sets up new networks (bridge and
+VXLAN device), writes their peers, replaces names and virtual addresses, updates the mesh, and
+removes dropped networks once their last container has left. It is idempotent. A step that fails is
+reported and tried again by the next call; the other steps go on.
 
-The last topology is kept on disk: a daemon that starts again serves names and ports before the
-swarm has spoken (`load`, `resume`), and running containers never notice that it was away.
+The last topology is stored on disk, so that a restarted daemon serves names and ports before it
+reaches a manager (`load`, `resume`).
 
-Order within a change: ways before names (who learns an address can reach it), and a backend leaves
-names and rules in the same call.
-
-Owned by the networking thread.
+Within a change, peers are written before names, so that every address that resolves is reachable. A
+backend leaves names and rules in the same call. Owned by the networking thread.
 """
 
 import logging
@@ -152,12 +149,14 @@ class Overlays:
         return {peer.vtep: peer.address for peer in list_other_nodes(self._topology)}
 
     def _try(self, problems: list[str], step: Callable[..., object], *args: object) -> None:
+        """Call `step`, and append its failure to `problems`."""
         try:
             step(*args)
         except (SampanError, OSError) as error:
             problems.append(error.message if isinstance(error, SampanError) else str(error))
 
     def _apply_one(self, state: OverlayState) -> None:
+        """Bring one network's devices, peers, names and virtual addresses to `state`."""
         underlay = self._provisioner.underlay
         bridge = overlay_device.make_bridge_name(self._settings.overlay_prefix, state.vni)
         network = state.network(bridge, state.mtu or self._compute_mtu(state))
@@ -208,6 +207,9 @@ class Overlays:
         return {one: root / one for one in self._controller.containers_on(network_id)}
 
     def _retire(self, wanted: set[str], problems: list[str]) -> None:
+        """Remove the overlay networks that aren't `wanted` and have no container; append failures
+        to `problems`.
+        """
         for network in self._table.list_with_devices():
             if network.driver != OVERLAY or network.id in wanted:
                 continue

@@ -1,8 +1,7 @@
-"""Asking the other nodes whether they are there: an echo request a second from the ingress sandbox.
+"""Probe the swarm's other nodes with one echo request a second from the ingress sandbox.
 
-It goes where the containers' traffic goes, through the tunnels on the data path's port, so what it
-finds out is what counts for them, and no firewall needs another rule. The kernel of the other node
-answers, in its ingress sandbox, which outlives its daemon.
+The probes go through the same tunnels as the containers' traffic, so they test the right path and
+need no further firewall rule. The other node's kernel answers, also while its daemon is down.
 """
 
 import asyncio

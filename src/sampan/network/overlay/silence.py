@@ -29,6 +29,7 @@ class Silence:
         return frozenset(each for each, missed in self._missed.items() if missed >= MISSED)
 
     def note(self, asked: Iterable[str], answered: Container[str]) -> None:
+        """Count a missed probe for each asked node, and reset the count of those that answered."""
         for each in asked:
             self._missed[each] = 0 if each in answered else self._missed.get(each, -MORE) + 1
 

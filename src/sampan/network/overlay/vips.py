@@ -1,13 +1,13 @@
-"""Virtual addresses of services, as rules in the sandboxes that are in their networks.
+"""Write the virtual addresses of services as rules into the sandboxes of their networks.
 
-Owned by the networking thread. `networks` says what each network's services are; a sandbox gets a
-network's rules when it enters (or is taken up again), and afterwards what has changed. The kernel
-makes whoever changes rules wait, so that many sandboxes are written side by side. UDP flows to a
-service that lost a backend are forgotten: they would talk to nobody as long as they talk.
+Owned by the networking thread. A sandbox gets all rules of a network when it joins, and afterwards
+only changes. The kernel makes each writer wait, so sandboxes are written in parallel. UDP flows to
+a service that lost a backend are dropped from connection tracking, or they would stay with that
+backend.
 
-When hundreds of tasks come up in a network, each sandbox in it would be written for each of them.
-So after many were written there is a rest, in which backends may be added but not lost: those that
-come are written together after it (`catch_up`).
+When hundreds of tasks start in a network, each sandbox would be written once for each task. So
+writing many sandboxes is followed by a pause. New backends wait for its end (`catch_up`); a lost
+backend is removed at once.
 
 `Channels` keeps a netfilter socket into each sandbox open, since closing one costs several times
 what a change does. An open socket keeps its namespace alive, so it is closed before the sandbox.
@@ -123,15 +123,18 @@ class VirtualAddresses:
         return max(0.0, self._rests_until - time.monotonic()) if self._late else None
 
     def late(self) -> list[str]:
+        """Return the ids of the networks whose rules are postponed."""
         return list(self._late)
 
     def catch_up(self, network_id: str, sandboxes: Mapping[str, Path]) -> None:
+        """Write a network's postponed rules now."""
         self._rests_until = 0.0
         self._late.discard(network_id)
         if network_id in self._networks:
             self.set(network_id, self._networks[network_id], sandboxes)
 
     def drop(self, network_id: str) -> None:
+        """Forget a network that this node has left."""
         self._networks.pop(network_id, None)
         self._late.discard(network_id)
         for key in [key for key in self._written if key[1] == network_id]:

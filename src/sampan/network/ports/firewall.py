@@ -257,12 +257,14 @@ class Firewall:
     # --- writing ------------------------------------------------------------------------
 
     def _open_others(self) -> None:
+        """Open other programs' forward chains and firewalld for our bridges."""
         for chains in (self._foreign, self._legacy):
             chains.open_for(self._bridges, six=self._has_ipv6_table, keep=self._held)
         if self._foreign.has_firewalld:
             self._firewalld.trust(self._bridges, keep=self._held)
 
     def _commit(self, commands: str) -> None:
+        """Apply commands to our tables; if they are refused, write the tables anew."""
         if not commands:
             return
         if self._failed and not self._held:

@@ -1,8 +1,8 @@
-"""firewalld: it refuses what containers send, unless their bridges are in a zone that trusts them.
+"""Put our bridges into firewalld's zone `trusted`, so that containers can send.
 
-No rule of ours helps there: packets go to firewalld's zones and never come back from them. So it is
-asked, over D-Bus, to put our bridges into its zone `trusted`, until it ends (and then again). A
-bridge that somebody gave another zone keeps that. Published ports need nothing of this.
+No rule of ours could help: packets never return from firewalld's zones. The setting lasts until
+firewalld ends, and is then made again. A bridge that has another zone keeps it. Published ports
+work without this.
 """
 
 import logging

@@ -101,6 +101,9 @@ class ForeignChains:
         *,
         keep: bool,
     ) -> list[NftMessage]:
+        """Return the messages that fill our accepting chain and put the jump to it at the right
+        place.
+        """
         own = chain.beside(self._table)
         changes = [nfchains.add_chain(own)] if present is None else []
         there = {rule.interface: rule for rule in present or ()}

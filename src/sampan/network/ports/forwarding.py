@@ -1,10 +1,8 @@
-"""The host's forwarding: switched on for containers, and closed for everybody else.
+"""Switch on the host's IP forwarding for containers, without making the host a router.
 
-A kernel that forwards does so between all networks of the host: it becomes a router. So whoever
-switches forwarding on first sees to it that only what a rule accepts goes through, as dockerd does.
-Where it is on already the host is a router by somebody's choice, and stays one as it is.
-
-Functions of the networking thread.
+Forwarding applies to all of the host's networks. So before switching it on, we set the FORWARD
+chain's policy to drop, as dockerd does. A host that forwards already is left as it is. Functions of
+the networking thread.
 """
 
 from collections.abc import Callable, Iterable

@@ -82,6 +82,7 @@ class LegacyChains:
                 log.warning(fields("firewall.legacy", tool=tool, reason=error))
 
     def _adjust(self, tool: str, bridges: Sequence[str], *, keep: bool) -> None:
+        """Add, move or remove our accepting chain in one IP version's filter table."""
         listed = [shlex.split(line) for line in _run(tool, "-S").splitlines()]
         rules = [row[2:] for row in listed if row[:2] == ["-A", _CHAIN]]
         chains = {row[1] for row in listed if row[0] == "-N"}
@@ -118,6 +119,9 @@ class LegacyChains:
                 _run(tool, "-D", self._own, *rule)
 
     def _place(self, tool: str, rows: Sequence[ForwardRule]) -> None:
+        """Insert the jump to our chain behind the jump to DOCKER-USER, and delete misplaced
+        ones.
+        """
         index = place_in_iptables(rows, self._own)
         if index is None:
             return

@@ -1,7 +1,7 @@
-"""`iptables: false`: the rules of this machine are its administrator's alone.
+"""The firewall for `iptables: false`, which writes no rules.
 
-Published ports are carried by relays then (see `relays`); networks are kept apart, and containers
-led outside, by whatever rules the administrator writes.
+Relays carry published ports then (relays.py). Isolating networks and masquerading are left to the
+administrator's own rules.
 """
 
 from collections.abc import Iterable

@@ -63,6 +63,7 @@ class Publication:
     target: PortTarget = field(default_factory=PortTarget)
 
     def rules(self) -> list[PortRule]:
+        """Return the firewall rules for the ports that no relay has to carry."""
         found = []
         for held, container_port in self.ports:
             address = self.target.get_address_for(held.host_ip)
@@ -227,6 +228,9 @@ class PortPublisher:
                 self._reservations.release(reservation)
 
     def _forget_flows(self, publication: Publication) -> None:
+        """Drop the tracked UDP flows to the ports, so that their next packets meet the present
+        rules.
+        """
         ports = [(held.port, ":" in held.host_ip) for held, _ in publication.ports if held.is_udp]
         forget_udp_ports({port for port, six in ports if not six}, socket.AF_INET)
         forget_udp_ports({port for port, six in ports if six}, socket.AF_INET6)

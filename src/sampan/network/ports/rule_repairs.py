@@ -1,8 +1,8 @@
-"""Our rules stay as they must be, whatever others do to the machine's firewall.
+"""Repair our firewall rules after other programs have changed the ruleset.
 
-The kernel tells of changes in nftables; after a short while, for the rest of a change to come, the
-networking thread puts right what isn't. The older filter gives no notice, and firewalld may not
-have answered: they are looked at now and then. On the event loop.
+The kernel reports changes in nftables; after a short wait for the rest of such a change, the
+networking thread repairs the rules. iptables-legacy sends no reports, and firewalld may have failed
+to answer, so both are checked every 30 seconds. Runs on the event loop.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ class RuleRepairs:
     def start(self) -> None:
         loop = asyncio.get_running_loop()
         loop.add_reader(self._watch.fileno(), self._on_change)
-        self._silent = loop.create_task(self._check_silent())
+        self._silent = loop.create_task(self._repair_unwatched())
 
     async def aclose(self) -> None:
         """Stop watching, and wait for a repair that has begun."""
@@ -60,12 +60,12 @@ class RuleRepairs:
                 await asyncio.sleep(_SETTLE_S)
                 own, self._damaged, self._rearranged = self._damaged, False, False
                 await self._call(self._firewall.repair, own=own)
-        except (OSError, SampanError):  # `_check_silent` tries again
+        except (OSError, SampanError):  # `_repair_unwatched` tries again
             log.exception(fields("firewall.repair_failed", table=self._table))
         finally:
             self._repair = None
 
-    async def _check_silent(self) -> None:
+    async def _repair_unwatched(self) -> None:
         while True:
             await asyncio.sleep(_SILENT_CHECK_S)
             try:

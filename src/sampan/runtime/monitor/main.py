@@ -221,6 +221,9 @@ class ContainerMonitor:
             self._abandon(control, request, "create", f"{type(error).__name__}: {error}")
 
     def _create(self, control: ControlChannel, request: Request) -> None:
+        """Create and start the container through the runtime, and answer the request when it
+        runs.
+        """
         starter = ProcessLauncher(self.runtime, self.children, self.stdio, "init")
         moments = [time.monotonic_ns()]  # before and between the calls of the runtime, and after
 
@@ -268,16 +271,21 @@ class ContainerMonitor:
         self.runtime.capture(["delete", "--force", self.id], deleted)
 
     def _answer_asking(self) -> None:
+        """Answer the requests for the state that came during the launch."""
         for control, request in self._asking:
             control.reply(request, ok=self._describe())
         self._asking = []
 
     def _on_exit(self, code: int) -> None:
+        """Remember the exit code; if the launch isn't finished yet, it is handled afterwards."""
         self._early_exit = (code, time.time_ns())
         if self._state == "running":
             self._end(*self._early_exit)
 
     def _end(self, code: int, exited_ns: int) -> None:
+        """Note the container's exit and drain its output; `_record` follows within
+        `OUTPUT_GRACE_S`.
+        """
         self._state = "draining"
         self.loop.guard(self._oom.check)
         self._exit = {
@@ -294,6 +302,7 @@ class ContainerMonitor:
         self._tell({"event": "oom"})
 
     def _record(self) -> None:
+        """Close the streams, report and store the exit, and delete the container in the runtime."""
         if self._state != "draining" or self._exit is None:
             return
         self._state = "exited"
@@ -354,6 +363,9 @@ class ContainerMonitor:
         self._quit_if_done()
 
     def _quit_if_done(self) -> None:
+        """End the loop if the container is gone and all clients are served, or if nobody will
+        launch it.
+        """
         if self._state == "gone":
             done = not self.stdio.outlets and not self._execs
         else:

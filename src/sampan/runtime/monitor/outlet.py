@@ -75,6 +75,7 @@ class AttachedClient:
         self._update_events()
 
     def push(self, data: bytes) -> None:
+        """Queue output for the client and send what it takes now."""
         if self.closed:
             return
         if self._spool >= 0:
@@ -193,6 +194,7 @@ class AttachedClient:
                 self._queue[0] = self._queue[0][sent:]
 
     def _check_stall(self) -> None:
+        """Move further output to a spool file if the client has read nothing for `STALL_S`."""
         self._timer = 0
         if not self.holds_back:
             return
@@ -208,6 +210,9 @@ class AttachedClient:
         self._changed(self)
 
     def _check_linger(self) -> None:
+        """Close the connection if the client has read nothing for `LINGER_S` since the output
+        ended.
+        """
         idle_s = time.monotonic() - self._progress
         if idle_s < LINGER_S:
             self._timer = self._loop.call_later(LINGER_S - idle_s, self._check_linger)

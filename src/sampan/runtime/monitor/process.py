@@ -63,6 +63,7 @@ class ProcessLauncher:
         )
 
     def _finish(self, code: int) -> str | None:
+        """Connect the started process's streams and return None, or return the runtime's error."""
         master = -1
         if self._console is not None:
             master = self._console.receive()

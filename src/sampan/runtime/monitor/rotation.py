@@ -80,7 +80,7 @@ class LogRotator:
                 time.sleep(0.002)
 
     def settle(self, *, wait: bool = True) -> None:
-        """Take note of a child that has ended."""
+        """Collect the compressing child's status, and put its file in place."""
         if not self._child:
             return
         try:
@@ -140,6 +140,7 @@ class LogRotator:
         self._pack_next()
 
     def _give_up(self) -> None:
+        """Kill the compressing child and remove its unfinished file."""
         child, self._child, self._number = self._child, 0, 0
         try:
             os.kill(child, 9)
@@ -183,6 +184,9 @@ def hand_over(path: str) -> None:
 
 
 def _link(path: str, follower: str) -> None:
+    """Link the log into a follower's folder, unless that lags too far; remove a dead follower's
+    folder.
+    """
     import fcntl  # only with followers
 
     try:

@@ -15,7 +15,7 @@ from sampan.linux.nfmessages import commit
 from sampan.linux.nft import Nft
 from sampan.linux.rtmessages import NetlinkError
 from sampan.network.bridge.sandbox import LOOPBACK_INDEX, create_sandbox
-from sampan.network.overlay import channels, vips
+from sampan.network.overlay import vips
 from sampan.network.overlay.model import OverlayService
 from sampan.network.overlay.vip_rules import make_changes, make_removal, whole_table
 from sampan.network.overlay.vips import Served, VirtualAddresses
@@ -143,7 +143,7 @@ def test_what_couldnt_be_written_is_written_the_next_time(sandbox, reached, monk
 
     addresses, served = VirtualAddresses(), Served(VNI, (LONE,))
     with monkeypatch.context() as patched:
-        patched.setattr(channels, "commit", refuse)
+        patched.setattr(vips, "commit", refuse)
         addresses.set("n", served, {"c": sandbox})
         addresses.adopt_existing("c", sandbox, "n")  # nor does it keep a daemon from starting
     assert reached("10.0.1.2") == "10.0.1.2"
@@ -155,9 +155,7 @@ def test_what_couldnt_be_written_is_written_the_next_time(sandbox, reached, monk
 def test_many_sandboxes_have_a_rest_in_which_backends_come_but_dont_go(tmp_path, monkeypatch):
     """Not the kernel's part: what is written, and when."""
     written = []
-    monkeypatch.setattr(
-        channels.Channels, "commit", lambda _, one, path, changes: written.append(one)
-    )
+    monkeypatch.setattr(vips.Channels, "commit", lambda _, one, path, changes: written.append(one))
     monkeypatch.setattr(vips, "REST", 1e9)  # as if writing took long
     addresses = VirtualAddresses()
     many = {f"c{number}": tmp_path for number in range(vips.FEW + 1)}
