@@ -22,22 +22,22 @@ def read_moves(moves, count: int) -> None:
     assert found == b"0" * count
 
 
-def test_moves_are_made_again_and_again_while_one_is_expected(procs_file):
+def test_moves_are_made_again_and_again_while_one_is_expected(procs_file, monkeypatch):
+    monkeypatch.setattr("sampan.runtime.warmth.EXPECTED_S", 600)
     warmth = GroupWarmth(procs_file)
     warmth.expect_moves()
     with procs_file.open("rb", buffering=0) as moves:
-        for _ in range(3):
-            read_moves(moves, 1)
-            warmth.expect_moves()
+        read_moves(moves, 3)
         warmth.close()
 
 
 def test_the_work_of_a_runtime_is_accompanied_to_its_end(procs_file, monkeypatch):
     monkeypatch.setattr("sampan.runtime.warmth.EXPECTED_S", 0)
+    monkeypatch.setattr("sampan.runtime.warmth.LONGEST_S", 600)
     warmth = GroupWarmth(procs_file)
     with warmth.keep_warm(), procs_file.open("rb", buffering=0) as moves:
         read_moves(moves, 2)
-    warmth.close()
+        warmth.close()  # while the pipe has a reader, or the thread would wait for one
 
 
 def test_without_a_group_nothing_happens():

@@ -114,7 +114,7 @@ def test_a_terminal_that_nobody_has_open_costs_nothing_and_takes_input_later(ter
     process.step()
     assert process.loop._poll.poll(0) == []
     again = os.open(path, os.O_RDWR | os.O_NOCTTY)
-    process.stdio._input(b"typed\n")
+    process.stdio._on_input(b"typed\n")
     process.step()
     assert select.select([again], [], [], 5)[0]
     assert os.read(again, 10) == b"typed\n"
