@@ -16,7 +16,7 @@ SYSTEMD, CGROUPFS = "systemd", "cgroupfs"
 
 
 @dataclass(frozen=True, slots=True)
-class Driver:
+class CgroupDriver:
     """A cgroup driver. `warning`, for /info, says why it isn't the configured one."""
 
     name: str
@@ -28,17 +28,17 @@ def choose_driver(
     find_runtime: Callable[[], str],
     *,
     find_obstacle: Callable[[CgroupLayout], str] = scopes.find_obstacle,
-) -> Driver:
+) -> CgroupDriver:
     """Return the configured cgroup driver, or cgroupfs with a warning where systemd can't work.
 
     `find_runtime` returns the default runtime's path.
     """
     if config.cgroup_driver != SYSTEMD:
-        return Driver(CGROUPFS)
+        return CgroupDriver(CGROUPFS)
     why = find_obstacle(CgroupLayout.detect())
     if not why and not knows_systemd(runtime := find_runtime()):
         why = f"{runtime} was built without systemd"
     if not why:
-        return Driver(SYSTEMD)
+        return CgroupDriver(SYSTEMD)
     log.warning(fields("control groups are the engine's own", why=why))
-    return Driver(CGROUPFS, f"WARNING: native.cgroupdriver=systemd has no effect: {why}")
+    return CgroupDriver(CGROUPFS, f"WARNING: native.cgroupdriver=systemd has no effect: {why}")

@@ -15,7 +15,7 @@ from sampan.errors import Conflict
 from sampan.lib.atomicfile import write_atomic
 
 
-class RootInUse(Conflict):
+class DaemonRootInUse(Conflict):
     def __init__(self, root: Path, owner: str) -> None:
         who = f" (pid {owner})" if owner else ""
         super().__init__(f"failed to start daemon: {root} is in use by another daemon{who}")
@@ -40,7 +40,7 @@ class RootLock:
         except OSError:
             owner = os.read(self._descriptor, 32).decode(errors="replace").strip()
             os.close(self._descriptor)
-            raise RootInUse(path.parent, owner) from None
+            raise DaemonRootInUse(path.parent, owner) from None
         os.ftruncate(self._descriptor, 0)
         os.pwrite(self._descriptor, f"{os.getpid()}\n".encode(), 0)
 
@@ -86,7 +86,7 @@ class Pidfile:
         os.close(self._descriptor)
 
 
-def engine_id(path: Path) -> str:
+def ensure_engine_id(path: Path) -> str:
     """Return the engine's id from its file, which is created at the first call."""
     with suppress(FileNotFoundError):
         return path.read_text().strip()

@@ -10,7 +10,7 @@ from sampan.daemon.building import Building, make_builds
 from sampan.daemon.config import Config
 from sampan.daemon.containers import Containers
 from sampan.daemon.core import Core
-from sampan.daemon.images import Images, registry_settings
+from sampan.daemon.images import Images, make_registry_settings
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.daemon.swarm_seat import Sought, SwarmSeat
 from sampan.engine.containers.io.archive import Archives
@@ -34,7 +34,7 @@ from sampan.server.routes import Route
 
 
 @dataclass(frozen=True, slots=True)
-class Rest:
+class LateEngineParts:
     """The parts of the engine that are made after it has begun to answer."""
 
     images: Images
@@ -42,15 +42,15 @@ class Rest:
     routes: list[Route]
 
     def reconfigure(self, config: Config) -> None:
-        self.registries.reconfigure(registry_settings(config, dict(os.environ)))
+        self.registries.reconfigure(make_registry_settings(config, dict(os.environ)))
 
 
-async def make_rest(
+async def make_late_parts(
     core: Core, parts: Mechanisms, containers: Containers, swarm: SwarmSeat
-) -> Rest:
+) -> LateEngineParts:
     """Make the late parts and their routes; end and remove what an earlier daemon's builds left."""
     await core.workers.run(core.storage.snapshots.check)  # nobody adds a layer before
-    registries = Registries(registry_settings(core.config, dict(os.environ)))
+    registries = Registries(make_registry_settings(core.config, dict(os.environ)))
     images = Images(core, registries)
     builds = await make_builds(core, parts, images, registries)
     routes = [
@@ -71,7 +71,7 @@ async def make_rest(
         ),
         *make_refusals(),
     ]
-    return Rest(images, registries, routes)
+    return LateEngineParts(images, registries, routes)
 
 
 def _make_network_routes(

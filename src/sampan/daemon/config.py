@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from sampan.daemon.builder_config import BuilderConfig
-from sampan.daemon.settings import Kind, declared_in, setting
+from sampan.daemon.settings import Kind, list_settings, setting
 from sampan.lib.dataclass import dataclass
 
 if TYPE_CHECKING:
@@ -234,4 +234,4 @@ class Config:
         return external_etcd(self.swarm_etcd_endpoints, **settings)
 
 
-SETTINGS = declared_in(Config)
+SETTINGS = list_settings(Config)

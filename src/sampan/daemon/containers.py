@@ -6,7 +6,7 @@ from pathlib import Path
 from sampan.daemon.config import Config
 from sampan.daemon.core import Core
 from sampan.daemon.listeners import find_own_socket
-from sampan.daemon.mechanisms import Mechanisms, name_settings
+from sampan.daemon.mechanisms import Mechanisms, make_name_settings
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.create.host_binds import HostBinds
 from sampan.engine.containers.create.host_checks import RuntimeChecks
@@ -52,12 +52,12 @@ from sampan.lib.textfile import decode_text
 from sampan.logs.journal import Journal
 from sampan.runtime.seccomp import check_profile
 from sampan.runtime.spec_builder import defaults as runtime_defaults
-from sampan.server.routers.attended import AttendedRouter
+from sampan.server.routers.attended import RunRouter
 from sampan.server.routers.container_io import ContainerIoRouter
 from sampan.server.routers.exec import ExecRouter
 from sampan.server.routers.inspection import InspectionRouter
 from sampan.server.routers.lifecycle import LifecycleRouter
-from sampan.server.routers.together import TogetherRouter
+from sampan.server.routers.together import BatchRouter
 from sampan.server.routes import Route
 from sampan.wire.containers import Ulimit
 
@@ -142,7 +142,7 @@ class Containers:
         self._networking = Networking(
             service=parts.network, registry=core.containers, events=core.events, remapping=remapping
         )
-        self._etc_files = EtcFiles(paths=core.paths, names=name_settings(core.config))
+        self._etc_files = EtcFiles(paths=core.paths, names=make_name_settings(core.config))
 
     def _is_shifted(self, identifier: ContainerId) -> bool:
         """Return whether the container's files have remapped owners: not until it is created."""
@@ -270,8 +270,8 @@ class Containers:
         attendance = Attendance(creator=creator, attacher=attacher, waiter=waiter, starter=starter)
         return [
             *lifecycle.routes(),
-            *TogetherRouter(together=together).routes(),
-            *AttendedRouter(attendance=attendance).routes(),
+            *BatchRouter(together=together).routes(),
+            *RunRouter(attendance=attendance).routes(),
             *inspection.routes(),
             *ContainerIoRouter(attacher=attacher, logs=verbs.logs).routes(),
             *ExecRouter(execs=self._execs).routes(),

@@ -15,7 +15,7 @@ from sampan.wire.versions import MAXIMUM, parse_version
 
 
 @dataclass(frozen=True, slots=True)
-class Fixed:
+class FixedSetting:
     """A setting without a choice. `fits` tells whether a value is accepted."""
 
     setting: Setting
@@ -31,10 +31,10 @@ def _declare(
     *,
     key: str | None = None,
     short: str = "",
-) -> Fixed:
+) -> FixedSetting:
     """Declare a setting without a choice. Without `fits`, only off or empty is accepted."""
     setting = Setting(name, name if key is None else key, kind, "", reason, short)
-    return Fixed(setting, fits or (lambda value: not value), reason)
+    return FixedSetting(setting, fits or (lambda value: not value), reason)
 
 
 def _accept_one_of(*values: str) -> Callable[[Any], bool]:
@@ -177,7 +177,7 @@ RENAMED = {"graph": "data-root", "default-init": "init-path"}
 FEATURES = frozenset({"buildkit", "containerd-snapshotter", "cdi", "windows-dns-proxy"})
 
 
-def check_fixed(name: str, fixed: Fixed, value: Any) -> None:
+def check_fixed(name: str, fixed: FixedSetting, value: Any) -> None:
     """Raise InvalidArgument unless the value is accepted. `name` is the flag or key as given."""
     if not fixed.fits(value):
         shown = str(value).lower() if isinstance(value, bool) else value

@@ -34,7 +34,7 @@ _WORDS = {  # for values, in help
 }
 
 
-class BadUsage(InvalidArgument):
+class BadDaemonUsage(InvalidArgument):
     """The command line is wrong (exit status 125, as dockerd)."""
 
 
@@ -51,7 +51,7 @@ def parse_arguments(arguments: list[str]) -> dict[str, Any]:
         if word in {"--help", "-h"}:
             raise HelpWanted
         if not word.startswith("-") or word == "-":
-            raise BadUsage(f'"sampan daemon" accepts no arguments.\n{USAGE}')
+            raise BadDaemonUsage(f'"sampan daemon" accepts no arguments.\n{USAGE}')
         setting, attached = _find_setting(word)
         found.setdefault(setting, []).append(_take_value(setting, word, attached, rest))
     values = {setting: _read(setting, words) for setting, words in found.items()}
@@ -69,10 +69,10 @@ def _find_setting(word: str) -> tuple[Setting, str | None]:
         if name not in BY_FLAG:
             near = difflib.get_close_matches(name, BY_FLAG, 1)
             meant = f" (do you mean --{near[0]}?)" if near else ""
-            raise BadUsage(f"unknown flag: --{name}{meant}\n{USAGE}")
+            raise BadDaemonUsage(f"unknown flag: --{name}{meant}\n{USAGE}")
         return BY_FLAG[name], attached if equals else None
     if word[1] not in BY_SHORT:
-        raise BadUsage(f"unknown shorthand flag: {word[1]!r} in {word}\n{USAGE}")
+        raise BadDaemonUsage(f"unknown shorthand flag: {word[1]!r} in {word}\n{USAGE}")
     return BY_SHORT[word[1]], word[2:].removeprefix("=") or None
 
 
@@ -83,7 +83,7 @@ def _take_value(setting: Setting, word: str, attached: str | None, rest: list[st
     if setting.kind is Kind.BOOLEAN:
         return "true"
     if not rest:
-        raise BadUsage(f"flag needs an argument: {word}\n{USAGE}")
+        raise BadDaemonUsage(f"flag needs an argument: {word}\n{USAGE}")
     return rest.pop(0)
 
 
@@ -92,10 +92,10 @@ def _read(setting: Setting, words: list[str]) -> Any:
         return read_text(setting.kind, words)
     except ValueError:
         flag = f"--{setting.flag}"
-        raise BadUsage(f'invalid argument "{words[-1]}" for "{flag}" flag\n{USAGE}') from None
+        raise BadDaemonUsage(f'invalid argument "{words[-1]}" for "{flag}" flag\n{USAGE}') from None
 
 
-def usage(defaults: object) -> str:
+def format_usage(defaults: object) -> str:
     """Return the text of --help; `defaults` has a field for each setting."""
     shown = sorted(filter(lambda setting: setting.flag, SETTINGS), key=lambda setting: setting.flag)
     entries = [

@@ -34,7 +34,7 @@ from sampan.store.oci_save import ImageSaver
 CERTIFICATES = Path("/etc/docker/certs.d")  # where users of registries keep them already
 
 
-def registry_settings(config: Config, environment: dict[str, str]) -> RegistrySettings:
+def make_registry_settings(config: Config, environment: dict[str, str]) -> RegistrySettings:
     return RegistrySettings(
         insecure=config.insecure_registries,
         mirrors=config.registry_mirrors,
@@ -74,25 +74,7 @@ class Images:
             users=core.image_users,
             workers=workers,
         )
-        self.puller = Puller(
-            images=images,
-            content=content,
-            snapshots=snapshots,
-            unpacker=storage.unpacker,
-            leases=storage.leases,
-            resolver=Resolver(registries),
-            events=events,
-            workers=workers,
-        )
-        self.pusher = Pusher(
-            images=images,
-            content=content,
-            leases=storage.leases,
-            registries=registries,
-            pushed=PushedBlobs(storage.documents("pushed")),
-            events=events,
-            workers=workers,
-        )
+        self._make_transfers()
         self.committer = ContainerCommit(
             images=images,
             snapshots=snapshots,
@@ -116,6 +98,28 @@ class Images:
             leases=storage.leases,
         )
         self.loader = Loader(loader=loader, images=images, events=events)
+
+    def _make_transfers(self) -> None:
+        storage, workers, events = self._core.storage, self._core.workers, self._events
+        self.puller = Puller(
+            images=storage.images,
+            content=storage.content,
+            snapshots=storage.snapshots,
+            unpacker=storage.unpacker,
+            leases=storage.leases,
+            resolver=Resolver(self._registries),
+            events=events,
+            workers=workers,
+        )
+        self.pusher = Pusher(
+            images=storage.images,
+            content=storage.content,
+            leases=storage.leases,
+            registries=self._registries,
+            pushed=PushedBlobs(storage.documents("pushed")),
+            events=events,
+            workers=workers,
+        )
 
     def make_routes(self) -> list[Route]:
         core, events, workers = self._core, self._events, self._core.workers

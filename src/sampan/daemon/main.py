@@ -37,7 +37,7 @@ from sampan.lib.dataclass import dataclass
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
 from sampan.lib.tasks import handle_signal, tasks_beside
-from sampan.lib.tls import without_roots
+from sampan.lib.tls import skip_roots
 from sampan.linux.heap import share_one_heap
 from sampan.runtime.sealed import SELINUX
 
@@ -59,9 +59,9 @@ def entry(arguments: list[str] | None = None) -> int:
     try:
         config = load(words)
     except flags.HelpWanted:
-        sys.stdout.write(flags.usage(Config()))
+        sys.stdout.write(flags.format_usage(Config()))
         return 0
-    except flags.BadUsage as error:
+    except flags.BadDaemonUsage as error:
         sys.stderr.write(f"{error.message}\n")
         return EXIT_USAGE
     except SampanError as error:
@@ -105,7 +105,7 @@ def _validate(config: Config) -> int:
     try:
         _check_selinux(config)
         tls.check_exposure(config)
-        tls.server_context(config)
+        tls.make_server_context(config)
         find_runtimes(config)
         subids.check(config.userns_remap)
     except SampanError as error:
@@ -120,7 +120,7 @@ def _run(config: Config, words: list[str]) -> None:
     instance = derive(config)
     _check_selinux(config)
     tls.check_exposure(config)
-    context = tls.server_context(config)
+    context = tls.make_server_context(config)
     tcp_port = TLS_PORT if context else PLAIN_PORT
     os.umask(0o022)
     share_one_heap()
@@ -181,7 +181,7 @@ class _ApiSockets:
 
 async def _serve(config: Config, instance: Instance, api: _ApiSockets, words: list[str]) -> None:
     gc.disable()  # what a start makes stays: with a thousand containers, searching it takes seconds
-    with without_roots():  # each request of the engine has a context of its own
+    with skip_roots():  # each request of the engine has a context of its own
         from sampan.daemon.wiring import Daemon  # imported once the claims are ours
 
     stop = asyncio.Event()

@@ -54,7 +54,8 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
         runtimes.fall_back_from_crun(f"cgroup controllers on version 2: {' '.join(unmovable)}")
     remapping = await start_remapping(core, runtimes, stack)
     network = NetworkService(
-        documents=core.storage.documents("network"), settings=network_settings(config, instance)
+        documents=core.storage.documents("network"),
+        settings=make_network_settings(config, instance),
     )
     stack.push_async_callback(_close_network, network, layout, core)
     await network.start()
@@ -110,21 +111,21 @@ def find_runtimes(config: Config) -> Runtimes:
     """Find the OCI runtimes. Raises Unavailable if none is there, UnknownRuntime for the
     default.
     """
-    return Runtimes(configured_runtimes(config), default=config.default_runtime)
+    return Runtimes(list_configured_runtimes(config), default=config.default_runtime)
 
 
-def configured_runtimes(config: Config) -> dict[str, OciRuntime]:
+def list_configured_runtimes(config: Config) -> dict[str, OciRuntime]:
     return {
         name: OciRuntime(name, choice.path, choice.arguments)
         for name, choice in config.runtimes.items()
     }
 
 
-def name_settings(config: Config) -> NameSettings:
+def make_name_settings(config: Config) -> NameSettings:
     return NameSettings(config.dns, config.dns_search, config.dns_opts)
 
 
-def network_settings(config: Config, instance: Instance) -> NetworkSettings:
+def make_network_settings(config: Config, instance: Instance) -> NetworkSettings:
     return NetworkSettings(
         netns_root=instance.netns,
         bridge_name=instance.bridge or "none",
@@ -148,6 +149,6 @@ def network_settings(config: Config, instance: Instance) -> NetworkSettings:
         default_gateway=config.default_gateway,
         fixed_cidr_v6=config.fixed_cidr_v6,
         default_options=config.default_network_opts,
-        names=name_settings(config),
+        names=make_name_settings(config),
         host_gateway_ips=config.host_gateway_ips,
     )

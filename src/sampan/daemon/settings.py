@@ -77,6 +77,6 @@ def _infer_kind(default: Any) -> Kind:
     return Kind.TEXT
 
 
-def declared_in(record: type) -> tuple[Setting, ...]:
+def list_settings(record: type) -> tuple[Setting, ...]:
     """Return the settings that a dataclass declares, in the order of its fields."""
     return tuple(each.metadata["describe"](each.name) for each in fields(record))

@@ -22,7 +22,7 @@ from sampan.daemon.listeners import is_local, split_address
 from sampan.errors import InvalidArgument
 
 
-class Exposed(InvalidArgument):
+class ApiExposed(InvalidArgument):
     """A TCP address would give root on this machine to everyone who can connect."""
 
     def __init__(self, address: str, *, encrypted: bool) -> None:
@@ -41,7 +41,7 @@ class UnusableTls(InvalidArgument):
 
 
 def check_exposure(config: Config, addresses: Iterable[tuple[str, int]] = ()) -> None:
-    """Raise Exposed if the API would be open to other machines without explicit consent.
+    """Raise ApiExposed if the API would be open to other machines without explicit consent.
 
     `addresses` are those of sockets that are bound already, such as systemd's.
     """
@@ -52,10 +52,10 @@ def check_exposure(config: Config, addresses: Iterable[tuple[str, int]] = ()) ->
     for host in config.hosts:
         scheme, _, rest = host.partition("://")
         if scheme == "tcp" and not is_local(split_address(rest)[0]):
-            raise Exposed(rest, encrypted=encrypted)
+            raise ApiExposed(rest, encrypted=encrypted)
     for address, port in addresses:
         if not is_local(address):
-            raise Exposed(f"{address}:{port}", encrypted=encrypted)
+            raise ApiExposed(f"{address}:{port}", encrypted=encrypted)
 
 
 class Certificates:
@@ -69,12 +69,12 @@ class Certificates:
 
     def reread(self, config: Config) -> None:
         """Load the certificates again. Raises UnusableTls, and then keeps the old ones."""
-        context = server_context(config)
+        context = make_server_context(config)
         if context is not None:
             self._context = context
 
 
-def server_context(config: Config) -> ssl.SSLContext | None:
+def make_server_context(config: Config) -> ssl.SSLContext | None:
     """Return the API's TLS context, or None if TLS is off. Raises UnusableTls."""
     if not config.tls_on:
         return None
@@ -129,7 +129,7 @@ def _explain(error: Exception) -> str:
     return str(error)
 
 
-def warnings(config: Config) -> tuple[str, ...]:
+def list_warnings(config: Config) -> tuple[str, ...]:
     """Return the warnings of /info about TCP sockets that aren't protected."""
     found = []
     for host in config.hosts:

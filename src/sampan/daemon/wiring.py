@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Self
 
 from sampan.daemon import tls
 from sampan.daemon.cgroup_driver import SYSTEMD, choose_driver
-from sampan.daemon.claims import engine_id
+from sampan.daemon.claims import ensure_engine_id
 from sampan.daemon.collecting import collect_garbage
 from sampan.daemon.config import SETTINGS, Config
 from sampan.daemon.containers import Containers
@@ -25,8 +25,8 @@ from sampan.daemon.listeners import open_tcp
 from sampan.daemon.machine_end import is_machine_stopping
 from sampan.daemon.mechanisms import (
     Mechanisms,
-    configured_runtimes,
     find_runtimes,
+    list_configured_runtimes,
     start_mechanisms,
 )
 from sampan.daemon.swarm_seat import SwarmSeat
@@ -47,11 +47,11 @@ from sampan.server.routers.system import SystemRouter
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from sampan.daemon.completing import Rest
+    from sampan.daemon.completing import LateEngineParts
     from sampan.daemon.swarming import Swarming
-    from sampan.server.metrics import Metrics
+    from sampan.server.metrics import EngineMetrics
 
-    MakeRest = Callable[[Core, Mechanisms, Containers, SwarmSeat], Awaitable[Rest]]
+    MakeRest = Callable[[Core, Mechanisms, Containers, SwarmSeat], Awaitable[LateEngineParts]]
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +68,7 @@ class Daemon:
         self._config = config
         self._instance = instance
         self._stack = AsyncExitStack()
-        self._rest: Rest | None = None
+        self._rest: LateEngineParts | None = None
 
     async def __aenter__(self) -> Self:
         async with AsyncExitStack() as stack:
@@ -176,15 +176,19 @@ class Daemon:
 
     async def _start_metrics(
         self, containers: Containers, stack: AsyncExitStack
-    ) -> "Metrics | None":
+    ) -> "EngineMetrics | None":
         if not self._config.metrics_addr:
             return None
-        from sampan.server.metrics import Counts, Metrics, MetricsServer  # who has them on pays
+        from sampan.server.metrics import (  # who has them on pays
+            EngineCounters,
+            EngineMetrics,
+            MetricsServer,
+        )
 
         events, health = self._core.events, containers.health
-        metrics = Metrics(
+        metrics = EngineMetrics(
             info=self._system.info,
-            counts=lambda: Counts(
+            counts=lambda: EngineCounters(
                 events.published, events.listeners, health.probes, health.failed_probes
             ),
         )
@@ -202,7 +206,7 @@ class Daemon:
         known = runtimes.list()
         default = known[runtimes.default]
         return EngineFacts(
-            engine_id=engine_id(instance.identity),
+            engine_id=ensure_engine_id(instance.identity),
             data_root=instance.data_root,
             cgroup_version=self._parts.layout.docker_version,
             cgroup_driver=self._driver.name,
@@ -226,7 +230,7 @@ class Daemon:
             address_pools=config.default_address_pools,
             warnings=(
                 *filter(None, [runtimes.note, self._driver.warning]),
-                *tls.warnings(config),
+                *tls.list_warnings(config),
                 *(subids.warnings(userns.ids) if userns else ()),
             ),
             experimental=config.experimental,
@@ -242,7 +246,7 @@ class Daemon:
             if getattr(config, one.field) != getattr(self._config, one.field)
         ]
         live = {one.field: getattr(config, one.field) for one in changed if one.live}
-        self._parts.runtimes.configure(configured_runtimes(config), config.default_runtime)
+        self._parts.runtimes.configure(list_configured_runtimes(config), config.default_runtime)
         self._config = replace(self._config, **live)
         self._containers.reconfigure(self._config)
         if self._rest is not None:
@@ -263,9 +267,9 @@ class Daemon:
 
 def _load_rest() -> "MakeRest":
     """Import the late parts of the engine, two fifths of its modules. Blocks."""
-    from sampan.daemon.completing import make_rest
+    from sampan.daemon.completing import make_late_parts
 
-    return make_rest
+    return make_late_parts
 
 
 def _list_security_options(config: Config, *, remapped: bool) -> tuple[str, ...]:

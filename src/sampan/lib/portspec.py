@@ -16,7 +16,7 @@ class BadPort(InvalidArgument):
     """A published port can't be parsed. The message is Docker's."""
 
 
-class Published:
+class PortMapping:
     """One container port; `host` is "" for any free port, or a range as text."""
 
     __slots__ = ("address", "host", "protocol", "target")
@@ -28,7 +28,7 @@ class Published:
         self.address = address
 
 
-def parse_published(spec: str) -> list[Published]:
+def parse_published(spec: str) -> list[PortMapping]:
     """Parse a `-p` value into one entry for each container port, in order. Raises BadPort."""
     *before, container = spec.split(":")
     host = before.pop() if before else ""
@@ -44,9 +44,9 @@ def parse_published(spec: str) -> list[Published]:
     if protocol not in PROTOCOLS:
         raise BadPort(f"invalid proto: {protocol}")
     if first == last and low != high:
-        return [Published(first, protocol, f"{low}-{high}", address)]
+        return [PortMapping(first, protocol, f"{low}-{high}", address)]
     return [
-        Published(first + step, protocol, str(low + step) if host else "", address)
+        PortMapping(first + step, protocol, str(low + step) if host else "", address)
         for step in range(last - first + 1)
     ]
 

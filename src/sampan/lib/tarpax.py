@@ -11,12 +11,12 @@ class CorruptTar(InvalidArgument):
     """The bytes aren't a tar archive, or not all of one."""
 
 
-def invalid() -> NoReturn:
+def refuse_header() -> NoReturn:
     """Raise CorruptTar for an invalid header."""
     raise CorruptTar("archive/tar: invalid tar header")
 
 
-def byte_sum(block: bytes) -> int:
+def sum_bytes(block: bytes) -> int:
     """Return the sum of up to 512 bytes, for a header's checksum.
 
     Adler-32's low half is 1 plus the sum modulo 65521, which 256 bytes can't reach.
@@ -25,7 +25,7 @@ def byte_sum(block: bytes) -> int:
     return (first & 0xFFFF) + (second & 0xFFFF) - 2
 
 
-def number(field: bytes) -> int:
+def parse_number(field: bytes) -> int:
     """Parse a header's number: octal text, or GNU's base 256 (high bit of the first byte set)."""
     if field[0] & 0x80:
         value = int.from_bytes(field, "big") & ((1 << (8 * len(field) - 1)) - 1)
@@ -34,11 +34,11 @@ def number(field: bytes) -> int:
         return value
     text = field.strip(b" \0").partition(b"\0")[0].rstrip(b" ")
     if text.translate(None, b"01234567"):  # int() would also take signs, blanks and underscores
-        invalid()
+        refuse_header()
     return int(text or b"0", 8)
 
 
-def pax_records(data: bytes) -> dict[str, bytes]:
+def parse_pax_records(data: bytes) -> dict[str, bytes]:
     r"""Parse records `length key=value\n`; sparse offsets of PAX 0.0 are joined into a map."""
     found: dict[str, bytes] = {}
     runs: list[bytes] = []
@@ -49,7 +49,7 @@ def pax_records(data: bytes) -> dict[str, bytes]:
             runs.append(value)
         else:
             if key in {b"path", b"linkpath"} and b"\0" in value:
-                invalid()
+                refuse_header()
             found[os.fsdecode(key)] = value
         at = end
     if runs:
@@ -62,31 +62,31 @@ def _parse_record(data: bytes, at: int) -> tuple[int, bytes, bytes]:
     space = data.find(b" ", at, at + 20)
     digits = data[at:space] if space > 0 else b""
     if not digits.isdigit():
-        invalid()
+        refuse_header()
     end = at + int(digits)
     if end > len(data) or end <= space + 1 or data[end - 1] != 0x0A:
-        invalid()
+        refuse_header()
     key, equals, value = data[space + 1 : end - 1].partition(b"=")
     if not equals or not key:
-        invalid()
+        refuse_header()
     return end, key, value
 
 
-def pax_number(records: dict[str, bytes], key: str, default: int) -> int:
+def parse_pax_number(records: dict[str, bytes], key: str, default: int) -> int:
     """Return the number in a PAX record, or `default` without one. Raises CorruptTar."""
     if key not in records:
         return default
     text = records[key]
     if not text.isdigit() or len(text) > 20:
-        invalid()
+        refuse_header()
     return int(text)
 
 
-def pax_time_ns(text: bytes) -> int:
+def parse_pax_time_ns(text: bytes) -> int:
     """Parse a PAX time, seconds with a fraction, into nanoseconds. Raises CorruptTar."""
     whole, _, fraction = text.partition(b".")
     digits = whole.removeprefix(b"-")
     if not digits.isdigit() or len(digits) > 20 or (fraction and not fraction.isdigit()):
-        invalid()
+        refuse_header()
     nanos = int(digits) * 1_000_000_000 + int((fraction or b"0")[:9].ljust(9, b"0"))
     return -nanos if whole.startswith(b"-") else nanos

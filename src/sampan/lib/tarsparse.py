@@ -17,7 +17,9 @@ MAX_RUNS = 1 << 16
 _MAX_DIGITS = 20
 
 
-def old_gnu(header: bytes, next_block: Callable[[], bytes], number: Callable[[bytes], int]) -> Map:
+def read_old_gnu(
+    header: bytes, next_block: Callable[[], bytes], number: Callable[[bytes], int]
+) -> Map:
     """Read an old GNU sparse map: four pairs in the header, 21 in each extension block."""
     runs = _parse_pairs(header[386:482], number)
     more = header[482]
@@ -37,7 +39,7 @@ def _parse_pairs(data: bytes, number: Callable[[bytes], int]) -> list[tuple[int,
     return found
 
 
-def pax(records: dict[str, bytes], next_block: Callable[[], bytes]) -> Map | None:
+def read_pax(records: dict[str, bytes], next_block: Callable[[], bytes]) -> Map | None:
     """Read a PAX sparse map, or return None without one. Raises ValueError or KeyError."""
     if records.get("GNU.sparse.major") == b"1":
         consumed, runs = _read_map_in_data(next_block)

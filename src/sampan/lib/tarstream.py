@@ -24,12 +24,12 @@ import msgspec
 from sampan.lib import tarsparse
 from sampan.lib.tarpax import (
     CorruptTar,
-    byte_sum,
-    invalid,
-    number,
-    pax_number,
-    pax_records,
-    pax_time_ns,
+    parse_number,
+    parse_pax_number,
+    parse_pax_records,
+    parse_pax_time_ns,
+    refuse_header,
+    sum_bytes,
 )
 
 __all__ = [
@@ -213,7 +213,7 @@ class TarReader:
     def _read_special(self, size: int) -> bytes:
         """Read the data of a long name or of PAX records."""
         if size > MAX_SPECIAL:
-            invalid()
+            refuse_header()
         self._left = size
         data = b"".join(self._read_pieces())
         self._skip(-size % BLOCK)
@@ -235,11 +235,13 @@ class TarReader:
                 return None
             fields = _unpack_header(header)
             flag = fields[7]
-            size = number(fields[4])
+            size = parse_number(fields[4])
             if not 0 <= size < MAX_SIZE:
-                invalid()
+                refuse_header()
             if flag == b"x":
-                records = pax_records(self._read_special(size))  # a second one replaces the first
+                records = parse_pax_records(
+                    self._read_special(size)
+                )  # a second one replaces the first
             elif flag == b"g":
                 self._read_special(size)
             elif flag == b"L":
@@ -253,14 +255,14 @@ class TarReader:
         self, header: bytes, fields: tuple[bytes, ...], size: int, records: dict[str, bytes]
     ) -> Entry:
         if records:
-            size = pax_number(records, "size", size)
+            size = parse_pax_number(records, "size", size)
         entry = _entry(fields, size, records)
         sparse = self._read_sparse_map(header, records)
         stored = 0 if entry.kind in _WITHOUT_DATA else size
         if sparse is not None:
             consumed, real_size, runs = sparse
             stored -= consumed
-            tarsparse.check(runs, real_size, stored, invalid)
+            tarsparse.check(runs, real_size, stored, refuse_header)
             entry = msgspec.structs.replace(entry, size_bytes=real_size, sparse=runs)
         self._left = stored
         self._padding = 0 if entry.kind in _WITHOUT_DATA else -size % BLOCK
@@ -272,13 +274,13 @@ class TarReader:
     ) -> tuple[int, int, tuple[tuple[int, int], ...]] | None:
         """Return the map's length in the data, the file's size and its runs; None if not sparse."""
         if header[156:157] == b"S":
-            return tarsparse.old_gnu(header, self._require_block, number)
+            return tarsparse.read_old_gnu(header, self._require_block, parse_number)
         if not any(key.startswith("GNU.sparse.") for key in records):
             return None
         try:
-            return tarsparse.pax(records, self._require_block)
+            return tarsparse.read_pax(records, self._require_block)
         except (ValueError, KeyError):
-            invalid()
+            refuse_header()
 
     def _require_block(self) -> bytes:
         block = self._read_block()
@@ -289,12 +291,12 @@ class TarReader:
 
 def _unpack_header(header: bytes) -> tuple[bytes, ...]:
     fields: tuple[bytes, ...] = _HEADER.unpack(header)
-    stored = number(fields[6])
-    if byte_sum(header) - sum(header[148:156]) + 256 != stored:
+    stored = parse_number(fields[6])
+    if sum_bytes(header) - sum(header[148:156]) + 256 != stored:
         signed = sum(byte - 256 if byte > 127 else byte for byte in header)
         own = sum(byte - 256 if byte > 127 else byte for byte in header[148:156])
         if signed - own + 256 != stored:
-            invalid()
+            refuse_header()
     return fields
 
 
@@ -304,14 +306,18 @@ def _entry(fields: tuple[bytes, ...], size: int, records: dict[str, bytes]) -> E
         name = fields[14].partition(b"\0")[0] + b"/" + name
     kind = _KINDS.get(fields[7], Kind.UNKNOWN)
     link = fields[8].partition(b"\0")[0]
-    uid, gid, mtime_ns = number(fields[2]), number(fields[3]), number(fields[5]) * 1_000_000_000
+    uid, gid, mtime_ns = (
+        parse_number(fields[2]),
+        parse_number(fields[3]),
+        parse_number(fields[5]) * 1_000_000_000,
+    )
     xattrs: dict[str, bytes] = {}
     if records:
         name, link = records.get("path", name), records.get("linkpath", link)
         name = records.get("GNU.sparse.name", name)
-        uid, gid = pax_number(records, "uid", uid), pax_number(records, "gid", gid)
+        uid, gid = parse_pax_number(records, "uid", uid), parse_pax_number(records, "gid", gid)
         if "mtime" in records:
-            mtime_ns = pax_time_ns(records["mtime"])
+            mtime_ns = parse_pax_time_ns(records["mtime"])
         for key, value in records.items():
             if key.startswith(XATTR_PREFIX):
                 xattrs[key[len(XATTR_PREFIX) :]] = value
@@ -320,12 +326,12 @@ def _entry(fields: tuple[bytes, ...], size: int, records: dict[str, bytes]) -> E
     return Entry(
         name=os.fsdecode(name),
         kind=kind,
-        mode=number(fields[1]) & 0o7777,
+        mode=parse_number(fields[1]) & 0o7777,
         uid=uid,
         gid=gid,
         size_bytes=0 if kind in _WITHOUT_DATA else size,
         mtime_ns=mtime_ns,
         link=os.fsdecode(link),
-        device=(number(fields[12]), number(fields[13])),
+        device=(parse_number(fields[12]), parse_number(fields[13])),
         xattrs=xattrs,
     )

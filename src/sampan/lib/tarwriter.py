@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Protocol
 
 from sampan.errors import InvalidArgument
-from sampan.lib.tarpax import byte_sum
+from sampan.lib.tarpax import sum_bytes
 from sampan.lib.tarstream import BLOCK, CHUNK, XATTR_PREFIX, Bytes, Entry, Kind, Readable
 
 _OCTAL_7 = 0o7777777
@@ -175,7 +175,7 @@ def _encode_block(
         name.ljust(100, b"\0"), mode, *owner, size, mtime,
     )  # fmt: skip
     end, end_sum = _encode_block_end(flag, link, device, prefix)
-    return start + b"%06o\0 " % (byte_sum(start) + end_sum) + end
+    return start + b"%06o\0 " % (sum_bytes(start) + end_sum) + end
 
 
 @lru_cache(256)  # plain files and folders have the same
@@ -186,4 +186,4 @@ def _encode_block_end(
     end = b"%s%sustar\x0000%s%07o\0%07o\0%s" % (
         flag, link.ljust(100, b"\0"), bytes(64), *device, prefix.ljust(167, b"\0"),
     )  # fmt: skip
-    return end, byte_sum(end) + 8 * ord(" ")
+    return end, sum_bytes(end) + 8 * ord(" ")

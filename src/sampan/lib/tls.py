@@ -20,7 +20,7 @@ def client_context(ca: Path | str | None = None) -> ssl.SSLContext:
 
 
 @contextmanager
-def without_roots() -> Iterator[None]:
+def skip_roots() -> Iterator[None]:
     """Keep TLS contexts made in the block from loading the machine's roots: they trust nobody.
 
     aiohttp makes two when it is loaded, for requests that name none: 30 ms and a megabyte each.

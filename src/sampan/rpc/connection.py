@@ -34,8 +34,8 @@ from h2.settings import SettingCodes
 
 from sampan.errors import Cancelled, Internal, SampanError
 from sampan.rpc.calls import Metadata, SessionLost, status_of
-from sampan.rpc.framing import Headers, trailers
-from sampan.rpc.inflow import Inflow, TooMuch
+from sampan.rpc.framing import Headers, make_trailers
+from sampan.rpc.inflow import FlowControlExceeded, Inflow
 from sampan.rpc.streams import Stream
 from sampan.wire.buildkit.common import Code, Status
 
@@ -59,7 +59,7 @@ _START_WINDOW_BYTES = 65_535  # HTTP/2's own
 _PREFACE_BYTES = 24  # what a client sends before its first frame
 
 
-class Upgraded(Protocol):
+class UpgradedSocket(Protocol):
     """A socket whose HTTP/1.1 request has asked for the switch."""
 
     @property
@@ -85,7 +85,7 @@ class GrpcConnection(asyncio.Protocol):
 
     def __init__(
         self,
-        connection: Upgraded,
+        connection: UpgradedSocket,
         *,
         calls_out: bool,
         methods: Mapping[str, Handler],
@@ -215,7 +215,7 @@ class GrpcConnection(asyncio.Protocol):
                     continue
                 for event in self._h2.receive_data(piece):
                     self._on_event(event)
-        except (ProtocolError, TooMuch) as error:
+        except (ProtocolError, FlowControlExceeded) as error:
             log.debug("not HTTP/2: %s", error)
             self._flush()
             self._transport.close()
@@ -303,7 +303,7 @@ class GrpcConnection(asyncio.Protocol):
             head = [(":status", "200"), ("content-type", CONTENT_TYPE), *self._headers()]
             self.write_headers(stream.id, head, end=False)
             status = await self._await_status(path, method(stream))
-            self.write_headers(stream.id, trailers(status), end=True)
+            self.write_headers(stream.id, make_trailers(status), end=True)
             if not stream.over:
                 self._reset(stream.id)
         except (Cancelled, SessionLost) as error:
@@ -319,7 +319,7 @@ class GrpcConnection(asyncio.Protocol):
         return Status(Code.OK)
 
     def _answer(self, stream: Stream, status: Status) -> None:
-        head = [(":status", "200"), ("content-type", CONTENT_TYPE), *trailers(status)]
+        head = [(":status", "200"), ("content-type", CONTENT_TYPE), *make_trailers(status)]
         self.write_headers(stream.id, head, end=True)
 
     def _reset(self, stream_id: int) -> None:

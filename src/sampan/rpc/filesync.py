@@ -45,7 +45,7 @@ class SenderFailed(InvalidArgument):
         super().__init__(f"error from sender: {reason}")
 
 
-class Sink(Protocol):
+class ReceiverSink(Protocol):
     """The destination of the files that a `Receiver` gets."""
 
     def recall(self, said: bytes, /) -> bool:
@@ -128,7 +128,7 @@ class Sender:
 
 
 class Receiver:
-    def __init__(self, exchange: Exchange, sink: Sink, on_progress: OnProgress) -> None:
+    def __init__(self, exchange: Exchange, sink: ReceiverSink, on_progress: OnProgress) -> None:
         self._exchange = exchange
         self._sink = sink
         self._on_progress = on_progress
@@ -187,13 +187,13 @@ class Receiver:
         if stat is None:
             self._announced = True
             return
-        index = self._sink.announce(entry_of(stat), said)
+        index = self._sink.announce(convert_stat(stat), said)
         if index is not None:
             self._wanted += 1
             self._outgoing.put_nowait(Packet(PacketType.REQ, ID=index))
 
 
-def entry_of(stat: Stat) -> Entry:
+def convert_stat(stat: Stat) -> Entry:
     """Convert fsutil's description of a file to a tar entry."""
     kind = _KINDS.get(stat.mode & _KIND_BITS, Kind.UNKNOWN)
     if kind is Kind.REGULAR and stat.linkname:

@@ -61,7 +61,7 @@ class Deframer:
         return found
 
 
-def trailers(status: Status) -> Headers:
+def make_trailers(status: Status) -> Headers:
     """Return the HTTP/2 trailers that carry a status."""
     found = [("grpc-status", str(int(status.code)))]
     if status.message:

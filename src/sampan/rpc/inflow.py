@@ -18,7 +18,7 @@ _UPDATE = struct.Struct(">HBBBII")
 _UPDATE_TYPE = 8
 
 
-class TooMuch(InvalidArgument):
+class FlowControlExceeded(InvalidArgument):
     def __init__(self) -> None:
         super().__init__("the other side doesn't keep to flow control")
 
@@ -37,7 +37,7 @@ class Inflow:
         self._owed: dict[int, int] = {}  # what streams have had and not acknowledged
 
     def split(self, data: bytes, is_open: Callable[[int], bool]) -> Iterator[tuple[int, bytes]]:
-        """Yield (stream id, payload) for plain DATA, and (0, frames) for h2. Raises TooMuch."""
+        """Yield (stream id, payload) for DATA, (0, frames) for h2. Raises FlowControlExceeded."""
         data = self._rest + data if self._rest else data
         self._rest = b""
         end = len(data)
@@ -59,7 +59,7 @@ class Inflow:
                 start = following
                 owed = self._owed[stream] = self._owed.get(stream, 0) + size
                 if owed > self._window_bytes:
-                    raise TooMuch
+                    raise FlowControlExceeded
                 yield stream, data[at + _HEAD_BYTES : following]
             at = following
         if at > start:

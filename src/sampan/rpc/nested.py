@@ -18,7 +18,7 @@ _PIECE_BYTES = 1 << 20
 
 
 class Tunnel:
-    """A carrier of bytes that stands in for an upgraded socket (`connection.Upgraded`)."""
+    """A carrier of bytes that stands in for an upgraded socket (`UpgradedSocket`)."""
 
     def __init__(self) -> None:
         self._transport: _Transport | None = None

@@ -18,7 +18,7 @@ WAITING_BYTES = 1 << 20  # read but not taken, at which the other side is no lon
 OWED_BYTES = 256 << 10  # acknowledged in one go; a small part of the window
 
 
-class Link(Protocol):
+class StreamLink(Protocol):
     """The part of a connection that its streams use."""
 
     async def wait_for_window(self, stream_id: int) -> int:
@@ -33,7 +33,7 @@ class Link(Protocol):
 class Stream:
     """One gRPC call. `headers` are the first that came, in lower case; the last value wins."""
 
-    def __init__(self, link: Link, stream_id: int) -> None:
+    def __init__(self, link: StreamLink, stream_id: int) -> None:
         self.id = stream_id
         self.headers: Mapping[str, str] = {}
         self._pairs: Headers = []

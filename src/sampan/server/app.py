@@ -24,9 +24,9 @@ from aiohttp.streams import StreamReader
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.spans import span
-from sampan.server.call import BODY_LIMIT_BYTES, Call
-from sampan.server.connection import Connection, Handed, Hangups
-from sampan.server.errors import PageNotFound, error_response, expected, status_of
+from sampan.server.call import BODY_LIMIT_BYTES, EngineCall
+from sampan.server.connection import ClientConnection, Hangups, NoResponse
+from sampan.server.errors import PageNotFound, convert_error, find_status, make_error_response
 from sampan.server.routes import Route, RouteTable
 from sampan.server.tls import TlsLink
 from sampan.wire.versions import MAXIMUM, REPORTED_VERSION, split_path
@@ -51,7 +51,7 @@ _DOUBLE_SLASH = re.compile(r"/{2,}")
 
 
 class _ConnectionServer(web.Server):
-    """The aiohttp server that makes a `Connection` for each client, and checks them for stalls."""
+    """The aiohttp server that makes a connection for each client, and checks them for stalls."""
 
     def __init__(self, handler: _Answer) -> None:
         super().__init__(handler, request_factory=_make_request)
@@ -63,17 +63,17 @@ class _ConnectionServer(web.Server):
 
     def _check(self) -> None:
         self._check_later()
-        for connection in cast("list[Connection]", self.connections):
+        for connection in cast("list[ClientConnection]", self.connections):
             connection.check_progress(STALL_LIMIT_S / 60, STALL_LIMIT_S)
 
     def leave_all(self) -> None:
         """Tell all running calls that their clients are gone, because the server stops."""
         self._timer.cancel()
-        for connection in cast("list[Connection]", self.connections):
+        for connection in cast("list[ClientConnection]", self.connections):
             connection.leave()
 
-    def __call__(self) -> Connection:
-        return Connection(
+    def __call__(self) -> ClientConnection:
+        return ClientConnection(
             self,
             hangups=self.hangups,
             loop=asyncio.get_running_loop(),
@@ -148,17 +148,17 @@ class ApiServer:
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Answer a request: turn failures into error responses, and add the engine's headers."""
-        connection = cast("Connection", request.protocol)
+        connection = cast("ClientConnection", request.protocol)
         try:
             with span(f"{request.method} {request.rel_url.raw_path}"):
                 response = await self._answer(request)
         except ConnectionError:
             connection.force_close()
-            return Handed()
+            return NoResponse()
         except Exception as error:  # noqa: BLE001 - the boundary of a request: logged by expected()
-            failure = expected(error, what=f"{request.method} {request.path}")
+            failure = convert_error(error, what=f"{request.method} {request.path}")
             log.debug("request refused what=%s %s: %s", request.method, request.path, failure)
-            response = error_response(failure)
+            response = make_error_response(failure)
         if not response.prepared:
             for name, value in self._headers.items():
                 response.headers[name] = value
@@ -187,7 +187,7 @@ class ApiServer:
         if request.headers.get("Expect", "").lower() == "100-continue":
             _invite_body(request)
         route, params = found
-        call = Call(request, version, params, self._headers)
+        call = EngineCall(request, version, params, self._headers)
         if self._observe is None:
             return await route.handler(call)
         begun, status = time.perf_counter(), 500
@@ -195,7 +195,7 @@ class ApiServer:
             response = await route.handler(call)
             status = response.status
         except SampanError as error:
-            status = status_of(error)
+            status = find_status(error)
             raise
         except ConnectionError:
             status = CLIENT_LEFT

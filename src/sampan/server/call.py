@@ -16,7 +16,7 @@ from sampan.lib.dataclass import dataclass
 from sampan.oci.platform import Platform, parse_platform
 from sampan.registry import keychain
 from sampan.registry.keychain import Credentials
-from sampan.server.connection import Connection
+from sampan.server.connection import ClientConnection
 from sampan.server.errors import BodyTooLarge
 from sampan.wire import codec, filters
 from sampan.wire.filters import Filters
@@ -33,7 +33,7 @@ _BEFORE = ApiVersion(1, 51)
 
 
 @dataclass(frozen=True, slots=True)
-class Call:
+class EngineCall:
     """One request to the Engine API. `base_headers` go into every response."""
 
     request: web.BaseRequest
@@ -54,8 +54,8 @@ class Call:
         return self.version if known else min(self.version, _BEFORE)
 
     @property
-    def connection(self) -> Connection:
-        return cast("Connection", self.request.protocol)
+    def connection(self) -> ClientConnection:
+        return cast("ClientConnection", self.request.protocol)
 
     @property
     def gone(self) -> asyncio.Future[None]:

@@ -23,7 +23,7 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from sampan.lib.log import fields
-from sampan.server.gate import Gate
+from sampan.server.gate import UpgradeGate
 
 log = logging.getLogger(__name__)
 
@@ -68,7 +68,7 @@ class Hangups:
                 callback()
 
 
-class Connection(web.RequestHandler):
+class ClientConnection(web.RequestHandler):
     _socket: asyncio.Transport  # unlike `transport`, it stays after `take_over` and `close`
 
     def __init__(
@@ -82,7 +82,7 @@ class Connection(web.RequestHandler):
         super().__init__(server, loop=loop, **settings)
         self.hangups = hangups
         self.gone: asyncio.Future[None] = loop.create_future()
-        self._gate = Gate()
+        self._gate = UpgradeGate()
         self.is_outlet_full = False  # a thread waits to write: outlet.py
         self._stalled_s = 0.0
         self._unsent_bytes = 0
@@ -195,7 +195,7 @@ class Connection(web.RequestHandler):
         return transport, early, self._saw_eof
 
 
-class Handed(web.StreamResponse):
+class NoResponse(web.StreamResponse):
     """A response for which aiohttp sends nothing: it went another way, or the client has left."""
 
     async def prepare(self, request: web.BaseRequest) -> None:

@@ -58,30 +58,30 @@ STATUS: dict[type[SampanError], int] = {
 }
 
 
-def status_of(error: SampanError) -> int:
+def find_status(error: SampanError) -> int:
     for kind in type(error).__mro__:
         if kind in STATUS:
             return STATUS[kind]
     return 500
 
 
-def text_of(error: SampanError) -> str:
+def describe_error(error: SampanError) -> str:
     """Return the error's message for clients, with its hint in brackets."""
     return f"{error.message} ({error.hint})" if error.hint else error.message
 
 
-def error_response(error: SampanError) -> web.Response:
-    status = status_of(error)
+def make_error_response(error: SampanError) -> web.Response:
+    status = find_status(error)
     if status == 304:
         return web.Response(status=304)
     return web.Response(
         status=status,
-        body=codec.encode({"message": text_of(error)}),
+        body=codec.encode({"message": describe_error(error)}),
         headers={"Content-Type": "application/json"},
     )
 
 
-def expected(error: Exception, *, what: str) -> SampanError:
+def convert_error(error: Exception, *, what: str) -> SampanError:
     """Convert any exception to a SampanError; log an unforeseen one with its traceback."""
     if isinstance(error, SampanError):
         return error

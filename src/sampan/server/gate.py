@@ -37,7 +37,7 @@ class _State(Enum):
     KEPT = auto()
 
 
-class Gate:
+class UpgradeGate:
     """The filter before one connection's HTTP parser. `kept` has the bytes behind an upgrade."""
 
     def __init__(self) -> None:

@@ -18,9 +18,9 @@ from contextlib import suppress
 from typing import Protocol
 
 from sampan.errors import SampanError
-from sampan.server.call import Call
-from sampan.server.connection import Connection
-from sampan.server.streams import while_connected
+from sampan.server.call import EngineCall
+from sampan.server.connection import ClientConnection
+from sampan.server.streams import run_while_connected
 from sampan.wire.versions import ApiVersion
 
 log = logging.getLogger(__name__)
@@ -33,7 +33,7 @@ BUFFER_BYTES = 256 << 10  # unread input at which the client is paused
 LINGER_S = 2.0  # what a client gets to notice the end and close its side
 
 
-class Session(Protocol):
+class HijackedProcess(Protocol):
     """The process behind a hijacked connection. `read` returns b"" at the end of its output."""
 
     async def read(self) -> bytes: ...
@@ -56,7 +56,7 @@ class ClientEnd(Protocol):
 class RawStream(asyncio.Protocol):
     """The client's end of a hijacked connection. Takes the socket over when it is made."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: ClientConnection) -> None:
         self._connection = connection
         self.gone = connection.gone
         self._buffer = bytearray()
@@ -154,13 +154,13 @@ class RawStream(asyncio.Protocol):
                 self._transport.resume_reading()
 
 
-def content_type(call: Call, *, tty: bool) -> str:
+def choose_content_type(call: EngineCall, *, tty: bool) -> str:
     return MULTIPLEXED if not tty and call.version >= MULTIPLEXED_SINCE else RAW
 
 
-async def upgrade(call: Call, *, tty: bool) -> RawStream:
+async def upgrade(call: EngineCall, *, tty: bool) -> RawStream:
     """Answer 101 (200 to a client that didn't ask for an upgrade) and take the socket over."""
-    kind = content_type(call, tty=tty)
+    kind = choose_content_type(call, tty=tty)
     stream = RawStream(call.connection)
     if call.request.headers.get("Upgrade"):
         head = (
@@ -174,12 +174,12 @@ async def upgrade(call: Call, *, tty: bool) -> RawStream:
     return stream
 
 
-async def bridge(stream: ClientEnd, session: Session) -> None:
+async def bridge(stream: ClientEnd, session: HijackedProcess) -> None:
     """Carry bytes both ways until the output ends or the client is gone. Closes the stream."""
     inbound = asyncio.ensure_future(_copy_input(stream, session))
     try:
         with suppress(ConnectionError):
-            await while_connected(stream.gone, _copy_output(stream, session))
+            await run_while_connected(stream.gone, _copy_output(stream, session))
             await stream.finish()
     finally:
         inbound.cancel()
@@ -187,12 +187,12 @@ async def bridge(stream: ClientEnd, session: Session) -> None:
         stream.close()
 
 
-async def _copy_output(stream: ClientEnd, session: Session) -> None:
+async def _copy_output(stream: ClientEnd, session: HijackedProcess) -> None:
     while data := await session.read():
         await stream.write(data)
 
 
-async def _copy_input(stream: ClientEnd, session: Session) -> None:
+async def _copy_input(stream: ClientEnd, session: HijackedProcess) -> None:
     try:
         while data := await stream.read():
             await session.write(data)

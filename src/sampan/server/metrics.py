@@ -39,7 +39,7 @@ BUILDS = frozenset({("POST", "/build")})
 
 
 @dataclass(frozen=True, slots=True)
-class Counts:
+class EngineCounters:
     """The counters that other parts of the engine keep."""
 
     events: int = 0
@@ -48,10 +48,10 @@ class Counts:
     failed_probes: int = 0
 
 
-class Metrics:
+class EngineMetrics:
     """Prometheus' view of the engine: requests are observed, the rest is read at each scrape."""
 
-    def __init__(self, *, info: Callable[[], Info], counts: Callable[[], Counts]) -> None:
+    def __init__(self, *, info: Callable[[], Info], counts: Callable[[], EngineCounters]) -> None:
         self._info = info
         self._counts = counts
         disable_created_metrics()  # type: ignore[no-untyped-call]  # a series more for each
@@ -142,7 +142,7 @@ class Metrics:
 
 
 class MetricsServer:
-    def __init__(self, metrics: Metrics) -> None:
+    def __init__(self, metrics: EngineMetrics) -> None:
         self._metrics = metrics
         self._server = web.Server(self._answer)
         self._listener: asyncio.Server | None = None

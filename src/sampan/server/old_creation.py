@@ -12,7 +12,7 @@ from sampan.wire.versions import ApiVersion
 READ_ONLY_BELOW_SINCE = ApiVersion(1, 44)  # a read-only bind is so for the mounts below it, too
 
 
-def adapt(request: CreateRequest, version: ApiVersion) -> CreateRequest:
+def adapt_request(request: CreateRequest, version: ApiVersion) -> CreateRequest:
     """Return the create request as `version` meant it.
 
     Raises InvalidArgument for options that Docker refuses in that version.
@@ -33,7 +33,7 @@ def adapt(request: CreateRequest, version: ApiVersion) -> CreateRequest:
     return msgspec.structs.replace(request, HostConfig=host)
 
 
-def port_warnings(request: CreateRequest, version: ApiVersion) -> list[str]:
+def list_port_warnings(request: CreateRequest, version: ApiVersion) -> list[str]:
     """Return a warning for ports that are published with an empty list of bindings."""
     bindings = request.HostConfig.PortBindings or {}
     empty = sorted(str(port) for port, found in bindings.items() if found is not None and not found)

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from aiohttp import HttpVersion11, web
 
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 
 
 class SocketOutlet:
@@ -21,7 +21,7 @@ class SocketOutlet:
     response: web.StreamResponse  # set by `streams.send_bytes`
     _socket: socket.socket  # set by `open`
 
-    def __init__(self, call: Call) -> None:
+    def __init__(self, call: EngineCall) -> None:
         self._request = call.request
         self._connection = call.connection
 

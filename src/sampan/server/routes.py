@@ -16,9 +16,9 @@ from sampan.lib.dataclass import dataclass
 from sampan.wire.versions import MINIMUM, ApiVersion
 
 if TYPE_CHECKING:
-    from sampan.server.call import Call
+    from sampan.server.call import EngineCall
 
-Handler = Callable[["Call"], Awaitable[web.StreamResponse]]
+Handler = Callable[["EngineCall"], Awaitable[web.StreamResponse]]
 
 _HOLE = re.compile(r"\{(\w+)(?::(\.\*))?\}")
 

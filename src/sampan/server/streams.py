@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 
 from aiohttp import web
 
-from sampan.server.call import JSON, Call
-from sampan.server.errors import expected, text_of
+from sampan.server.call import JSON, EngineCall
+from sampan.server.errors import convert_error, describe_error
 from sampan.server.outlet import SocketOutlet
 from sampan.wire import progress as wire
 from sampan.wire.progress import Progress
@@ -27,7 +27,7 @@ class ClientGone(ConnectionError):
     """The client has left before the end of the response; aiohttp drops the connection quietly."""
 
 
-async def while_connected(
+async def run_while_connected(
     gone: "asyncio.Future[None]", work: Coroutine[Any, Any, Result]
 ) -> Result:
     """Await `work`; if `gone` is done first, cancel the work and raise ClientGone."""
@@ -45,12 +45,12 @@ async def while_connected(
     return task.result()
 
 
-async def progress(call: Call, items: AsyncIterator[Progress]) -> web.StreamResponse:
+async def send_progress(call: EngineCall, items: AsyncIterator[Progress]) -> web.StreamResponse:
     """Send each item as a JSON object; a failure after the first becomes an error object."""
-    return await while_connected(call.gone, _write_progress(call, items))
+    return await run_while_connected(call.gone, _write_progress(call, items))
 
 
-async def _write_progress(call: Call, items: AsyncIterator[Progress]) -> web.StreamResponse:
+async def _write_progress(call: EngineCall, items: AsyncIterator[Progress]) -> web.StreamResponse:
     try:
         first = await anext(items, None)
         response = call.stream(JSON)
@@ -64,15 +64,15 @@ async def _write_progress(call: Call, items: AsyncIterator[Progress]) -> web.Str
         except ConnectionError:
             raise
         except Exception as error:  # noqa: BLE001 - told to the client, logged by expected()
-            failure = expected(error, what=f"{call.request.method} {call.request.path}")
-            await response.write(wire.encode(wire.failure(text_of(failure))))
+            failure = convert_error(error, what=f"{call.request.method} {call.request.path}")
+            await response.write(wire.encode(wire.failure(describe_error(failure))))
         return response
     finally:
         await _close(items)
 
 
-async def raw(
-    call: Call,
+async def send_bytes(
+    call: EngineCall,
     chunks: AsyncIterator[bytes],
     content_type: str,
     *,
@@ -87,11 +87,13 @@ async def raw(
     response = call.stream(content_type, **(headers or {}))
     if outlet is not None:
         outlet.response = response
-    return await while_connected(call.gone, _write_chunks(call, chunks, response, at_once=at_once))
+    return await run_while_connected(
+        call.gone, _write_chunks(call, chunks, response, at_once=at_once)
+    )
 
 
 async def _write_chunks(
-    call: Call, chunks: AsyncIterator[bytes], response: web.StreamResponse, *, at_once: bool
+    call: EngineCall, chunks: AsyncIterator[bytes], response: web.StreamResponse, *, at_once: bool
 ) -> web.StreamResponse:
     try:
         first = b"" if at_once else await anext(chunks, b"")

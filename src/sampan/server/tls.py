@@ -1,7 +1,7 @@
 """TLS below the API's protocols, with a half-close in either direction.
 
     socket <-> TlsLink (asyncio's protocol) <-> SSLObject over memory buffers
-                                            <-> TlsTransport <-> Connection, later RawStream
+                                            <-> TlsTransport <-> ClientConnection or RawStream
 
 asyncio's own TLS answers a client's close_notify by closing the whole connection. `docker run -i`
 sends one to say "end of stdin" and goes on reading, so here it only ends the reading side

@@ -19,7 +19,7 @@ from contextlib import suppress
 from aiohttp import WSMsgType, web
 
 from sampan.errors import InvalidArgument
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.wire.stdcopy import Demultiplexer
 from sampan.wire.versions import ApiVersion
 
@@ -31,7 +31,7 @@ MESSAGE_LIMIT_BYTES = 4 << 20
 class WebSocketStream:
     """The client's end of `hijack.bridge`, over a WebSocket."""
 
-    def __init__(self, socket: web.WebSocketResponse, call: Call, *, tty: bool) -> None:
+    def __init__(self, socket: web.WebSocketResponse, call: EngineCall, *, tty: bool) -> None:
         self.gone = call.gone
         self._socket = socket
         self._unframed: Callable[[bytes], bytes] = bytes if tty else _Unframing()
@@ -91,7 +91,7 @@ class _Unframing:
         return b"".join(payload for _, payload in self._frames.feed(data))
 
 
-async def accept(call: Call, *, tty: bool) -> tuple[web.WebSocketResponse, WebSocketStream]:
+async def accept(call: EngineCall, *, tty: bool) -> tuple[web.WebSocketResponse, WebSocketStream]:
     """Answer 101. Raises InvalidArgument when the client asked for no WebSocket."""
     socket = web.WebSocketResponse(
         timeout=CLOSE_S, compress=False, max_msg_size=MESSAGE_LIMIT_BYTES

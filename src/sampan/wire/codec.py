@@ -41,7 +41,7 @@ class Wire(msgspec.Struct, frozen=True, kw_only=True):
     OMITNONE: ClassVar[Container[str]] = frozenset()  # Go's pointers with omitempty: 0 stays
 
 
-class Body(InvalidArgument):
+class InvalidBody(InvalidArgument):
     """A request body that isn't the JSON wanted."""
 
 
@@ -52,10 +52,10 @@ def decode(data: bytes, kind: type[T]) -> T:
     except msgspec.DecodeError as error:
         fault = find_fault(data) or str(error)
         if fault.endswith(TRAILING):
-            raise Body("unexpected content after JSON") from error
-        raise Body(f"invalid JSON: {fault}") from error
+            raise InvalidBody("unexpected content after JSON") from error
+        raise InvalidBody(f"invalid JSON: {fault}") from error
     except RecursionError as error:
-        raise Body("invalid JSON: exceeded max depth") from error
+        raise InvalidBody("invalid JSON: exceeded max depth") from error
 
 
 def convert(value: Any, kind: type[T]) -> T:
@@ -64,7 +64,7 @@ def convert(value: Any, kind: type[T]) -> T:
     try:
         return msgspec.convert(clean(value), kind)
     except msgspec.ValidationError as error:
-        raise Body(f"invalid JSON: {describe_mistype(str(error), kind)}") from error
+        raise InvalidBody(f"invalid JSON: {describe_mistype(str(error), kind)}") from error
 
 
 def encode(value: Any) -> bytes:
@@ -177,7 +177,7 @@ def _clean_list(clean: Callable[[Any], Any], takes_text: bool, value: Any) -> An
 
 def _check_int(value: Any) -> Any:
     if isinstance(value, int) and value not in _INT64:
-        raise Body(f"invalid JSON: {value} is out of range of type int64")
+        raise InvalidBody(f"invalid JSON: {value} is out of range of type int64")
     return value
 
 

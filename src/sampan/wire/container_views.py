@@ -170,12 +170,12 @@ class ContainerInspect(Wire, frozen=True, kw_only=True):
     NetworkSettings: NetworkSettingsView
 
 
-def summary_for(container: ContainerSummary) -> ContainerSummary:
+def adapt_summary(container: ContainerSummary) -> ContainerSummary:
     """Return a row of the container list as API versions before 1.52 show it."""
     return structs.replace(container, Health=None)
 
 
-def inspect_for(version: Version, container: ContainerInspect) -> ContainerInspect:
+def adapt_inspect(version: Version, container: ContainerInspect) -> ContainerInspect:
     """Return a container's inspect as API `version` shows it.
 
     Before 1.45 a network's aliases include the short id and the hostname. Compose 1 looks for the

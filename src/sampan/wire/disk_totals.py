@@ -12,7 +12,7 @@ from sampan.wire.recent import Plain
 _RUNNING = frozenset({"running", "paused", "restarting"})
 
 
-def totals(usage: Plain, *, verbose: bool) -> Plain:
+def compute_totals(usage: Plain, *, verbose: bool) -> Plain:
     """Convert the answer of API 1.51 to totals; kinds that are null in `usage` are left out."""
     found: Plain = {}
     if usage["Images"] is not None:

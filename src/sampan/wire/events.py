@@ -10,7 +10,7 @@ _LEGACY_TYPES = frozenset({"container", "image"})
 _NANOS = 1_000_000_000
 
 
-def event_message(
+def make_event_message(
     *,
     kind: str,
     action: str,

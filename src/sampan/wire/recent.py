@@ -1,7 +1,7 @@
 """Convert answers of API 1.51 to those of later versions.
 
-The members that were dropped repeated others, or were empty. `Call.answers` decides which form a
-client gets; see docs/compatibility.md.
+The members that were dropped repeated others, or were empty. `EngineCall.answers` decides which
+form a client gets; see docs/compatibility.md.
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,7 @@ _IMAGE_CONFIG = (
 _IMAGE = ("Parent", "Comment", "DockerVersion", "Author")
 
 
-def container(plain: Plain) -> Plain:
+def adapt_container(plain: Plain) -> Plain:
     """Return a container's inspect without the members that repeat the default bridge's
     endpoint.
     """
@@ -30,7 +30,7 @@ def container(plain: Plain) -> Plain:
     return {**plain, "NetworkSettings": settings, "Config": config}
 
 
-def image(plain: Plain, version: tuple[int, int]) -> Plain:
+def adapt_image(plain: Plain, version: tuple[int, int]) -> Plain:
     """Return an image's inspect without the empty members that `version` has dropped."""
     if version < (1, 50):
         return plain
@@ -43,7 +43,7 @@ def image(plain: Plain, version: tuple[int, int]) -> Plain:
     return {**found, "Config": _drop_empty(plain["Config"], _IMAGE_CONFIG)}
 
 
-def stats(plain: Plain) -> Plain:
+def adapt_stats(plain: Plain) -> Plain:
     """Return a sample of statistics with the member `os_type`."""
     return {"os_type": "linux", **plain}
 

@@ -4,12 +4,12 @@ import os
 
 import pytest
 
-from sampan.daemon.claims import Pidfile, PidfileTaken, RootInUse, RootLock, engine_id
+from sampan.daemon.claims import DaemonRootInUse, Pidfile, PidfileTaken, RootLock, ensure_engine_id
 
 
 def test_second_lock_of_a_data_root_names_the_owner(tmp_path):
     lock = RootLock(tmp_path / "sampan.lock")
-    with pytest.raises(RootInUse) as caught:
+    with pytest.raises(DaemonRootInUse) as caught:
         RootLock(tmp_path / "sampan.lock")
     assert f"pid {os.getpid()}" in caught.value.message
     lock.release()
@@ -35,6 +35,6 @@ def test_pidfile_of_a_living_daemon_is_respected(tmp_path):
 
 
 def test_engine_id_is_made_once(tmp_path):
-    first = engine_id(tmp_path / "engine-id")
-    assert first == engine_id(tmp_path / "engine-id")
-    assert first != engine_id(tmp_path / "other")
+    first = ensure_engine_id(tmp_path / "engine-id")
+    assert first == ensure_engine_id(tmp_path / "engine-id")
+    assert first != ensure_engine_id(tmp_path / "other")

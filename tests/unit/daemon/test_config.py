@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from sampan.daemon.config import SETTINGS, Config, RuntimeChoice
-from sampan.daemon.flags import BadUsage, HelpWanted, usage
+from sampan.daemon.flags import BadDaemonUsage, HelpWanted, format_usage
 from sampan.daemon.loading import load
 from sampan.errors import InvalidArgument
 
@@ -151,7 +151,7 @@ def test_bad_values_are_refused(configured, content, text):
     ],
 )
 def test_bad_command_lines(words, text):
-    with pytest.raises(BadUsage) as caught:
+    with pytest.raises(BadDaemonUsage) as caught:
         load(words)
     assert text in caught.value.message
     assert "See 'sampan daemon --help'." in caught.value.message
@@ -160,7 +160,7 @@ def test_bad_command_lines(words, text):
 def test_help_names_every_flag():
     with pytest.raises(HelpWanted):
         load(["--help"])
-    assert all(f"--{setting.flag}" in usage(Config()) for setting in SETTINGS)
+    assert all(f"--{setting.flag}" in format_usage(Config()) for setting in SETTINGS)
 
 
 def test_registries_and_their_mirrors(configured):

@@ -7,7 +7,13 @@ import pytest
 import trustme
 
 from sampan.daemon.loading import load
-from sampan.daemon.tls import Exposed, UnusableTls, check_exposure, server_context, warnings
+from sampan.daemon.tls import (
+    ApiExposed,
+    UnusableTls,
+    check_exposure,
+    list_warnings,
+    make_server_context,
+)
 from sampan.errors import InvalidArgument
 
 
@@ -35,7 +41,9 @@ def files(tmp_path):
 )
 def test_plain_tcp_that_others_can_reach_is_refused(configured, host):
     config = configured("-H", f"tcp://{host}")
-    with pytest.raises(Exposed, match=r"without TLS: everyone .* root .*--tlsverify.*--tls=false"):
+    with pytest.raises(
+        ApiExposed, match=r"without TLS: everyone .* root .*--tlsverify.*--tls=false"
+    ):
         check_exposure(config)
 
 
@@ -52,12 +60,12 @@ def test_open_addresses_need_client_certificates_or_plain_words(configured, word
 
 
 def test_tls_alone_does_not_open_an_address(configured):
-    with pytest.raises(Exposed, match=r"without client certificates.*--tlsverify=false"):
+    with pytest.raises(ApiExposed, match=r"without client certificates.*--tlsverify=false"):
         check_exposure(configured("-H", "tcp://0.0.0.0:2376", "--tls"))
 
 
 def test_sockets_handed_over_are_checked_too(configured):
-    with pytest.raises(Exposed, match=r"tcp://0\.0\.0\.0:99 "):
+    with pytest.raises(ApiExposed, match=r"tcp://0\.0\.0\.0:99 "):
         check_exposure(configured("-H", "fd://"), [("0.0.0.0", 99)])
 
 
@@ -70,16 +78,16 @@ def test_keys_of_the_file_are_those_of_the_flags(configured):
 
 
 def test_no_context_unless_tls_is_asked_for(configured):
-    assert server_context(configured()) is None
-    assert server_context(configured("--tls=false")) is None
+    assert make_server_context(configured()) is None
+    assert make_server_context(configured("--tls=false")) is None
 
 
 def test_certificates_are_looked_for_where_docker_keeps_them(configured, files, monkeypatch):
     monkeypatch.setenv("DOCKER_CERT_PATH", str(files))
-    verifying = server_context(configured("--tlsverify"))
+    verifying = make_server_context(configured("--tlsverify"))
     assert verifying is not None
     assert verifying.verify_mode == ssl.CERT_REQUIRED
-    encrypting = server_context(configured("--tls"))
+    encrypting = make_server_context(configured("--tls"))
     assert encrypting is not None
     assert encrypting.verify_mode == ssl.CERT_NONE
 
@@ -87,18 +95,18 @@ def test_certificates_are_looked_for_where_docker_keeps_them(configured, files, 
 def test_missing_and_garbled_files_are_named(configured, files):
     given = (f"--tlscert={files}/cert.pem", f"--tlskey={files}/nokey.pem")
     with pytest.raises(UnusableTls, match=r"could not load X509 key pair .*open .*nokey.pem: no "):
-        server_context(configured("--tls", *given))
+        make_server_context(configured("--tls", *given))
     given = (f"--tlscert={files}/cert.pem", f"--tlskey={files}/key.pem")
     with pytest.raises(UnusableTls, match='could not read CA certificate "/none": open /none: no'):
-        server_context(configured("--tlsverify", "--tlscacert=/none", *given))
+        make_server_context(configured("--tlsverify", "--tlscacert=/none", *given))
     (files / "key.pem").write_text("garbage")
     with pytest.raises(UnusableTls, match="could not load X509 key pair"):
-        server_context(configured("--tls", *given))
+        make_server_context(configured("--tls", *given))
 
 
 def test_unprotected_sockets_are_reported(configured):
-    (found,) = warnings(configured("-H", "tcp://127.0.0.1:1", "-H", "unix:///x"))
+    (found,) = list_warnings(configured("-H", "tcp://127.0.0.1:1", "-H", "unix:///x"))
     assert "http://127.0.0.1:1 without encryption" in found
-    (found,) = warnings(configured("-H", "tcp://127.0.0.1:1", "--tls"))
+    (found,) = list_warnings(configured("-H", "tcp://127.0.0.1:1", "--tls"))
     assert "https://127.0.0.1:1 without client certificates" in found
-    assert warnings(configured("-H", "tcp://127.0.0.1:1", "--tlsverify")) == ()
+    assert list_warnings(configured("-H", "tcp://127.0.0.1:1", "--tlsverify")) == ()

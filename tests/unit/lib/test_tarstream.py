@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from sampan.lib.tarpax import CorruptTar, byte_sum, pax_records
+from sampan.lib.tarpax import CorruptTar, parse_pax_records, sum_bytes
 from sampan.lib.tarstream import Entry, Kind, TarReader, UnexpectedEof
 from sampan.lib.tarwriter import TarWriter, header
 
@@ -196,7 +196,7 @@ def test_a_changed_byte_fails_the_checksum():
 )
 def test_broken_pax_records_are_refused(body):
     with pytest.raises(CorruptTar):
-        pax_records(body)
+        parse_pax_records(body)
 
 
 def test_a_special_entry_that_fills_memory_is_refused():
@@ -323,4 +323,4 @@ def test_sparse_maps_without_an_end_are_refused_at_once(data):
 
 @pytest.mark.parametrize("block", [bytes(512), b"\xff" * 512, bytes(range(256)) * 2])
 def test_a_headers_sum_is_exact(block):
-    assert byte_sum(block) == sum(block)
+    assert sum_bytes(block) == sum(block)

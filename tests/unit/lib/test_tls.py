@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from sampan.lib.tls import client_context, without_roots
+from sampan.lib.tls import client_context, skip_roots
 
 
 def certificate(name, key, *, issuer=None, signer=None, extensions=()):
@@ -94,6 +94,6 @@ def test_contexts_without_roots_are_for_a_while_only(files, monkeypatch):
 
     before = count_roots()
     assert before
-    with without_roots():
+    with skip_roots():
         assert count_roots() == 0
     assert count_roots() == before

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.rpc.framing import BadFrame, Deframer, frame, read_trailers, trailers
+from sampan.rpc.framing import BadFrame, Deframer, frame, make_trailers, read_trailers
 from sampan.wire.buildkit.common import AnyValue, Code, Status
 
 
@@ -25,7 +25,7 @@ def test_compressed_and_huge_messages_are_refused(header):
 @pytest.mark.parametrize("text", ["", "plain", 'process "a": 100% übel\n', "a\tb"])
 def test_statuses_survive_their_trailers(text):
     status = Status(Code.UNKNOWN, text, [AnyValue("type", b"\0\xff")])
-    headers = dict(trailers(status))
+    headers = dict(make_trailers(status))
     assert all(value.isascii() and value.isprintable() for value in headers.values())
     assert read_trailers(headers) == status
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.rpc.inflow import Inflow, TooMuch
+from sampan.rpc.inflow import FlowControlExceeded, Inflow
 
 
 def frame(stream, data, *, kind=0, flags=0):
@@ -44,6 +44,6 @@ def test_flow_control_is_kept():
         0, (8).to_bytes(4, "big"), kind=8
     )
     pieces(inflow, frame(1, b"1234567890"))
-    with pytest.raises(TooMuch):
+    with pytest.raises(FlowControlExceeded):
         pieces(inflow, frame(1, b"1"))
     assert inflow.forget(1) == frame(0, (11).to_bytes(4, "big"), kind=8)

@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from sampan.server.connection import Handed
+from sampan.server.connection import NoResponse
 from sampan.server.hijack import BUFFER_BYTES, bridge, upgrade
 from sampan.server.routes import Route
 
@@ -42,7 +42,7 @@ def attach_to(session, *, done=None, tty=False):
         await bridge(stream, session)
         if done is not None:
             done.set()
-        return Handed()
+        return NoResponse()
 
     return [Route("POST", "/attach", handler)]
 

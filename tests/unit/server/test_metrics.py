@@ -2,7 +2,7 @@ import re
 from pathlib import Path
 
 from sampan.server import metrics as module
-from sampan.server.metrics import ACTIONS, BUILDS, NETWORK_ACTIONS, Counts, Metrics
+from sampan.server.metrics import ACTIONS, BUILDS, NETWORK_ACTIONS, EngineCounters, EngineMetrics
 from sampan.wire.system import Info, PluginsInfo
 
 
@@ -12,7 +12,9 @@ def test_dockerds_names_and_what_was_observed():
         ContainersRunning=2, ContainersStopped=1, NCPU=4, MemTotal=1024,
         Plugins=PluginsInfo(Volume=[], Network=[], Log=[]),
     )  # fmt: skip
-    metrics = Metrics(info=lambda: info, counts=lambda: Counts(events=7, probes=3, failed_probes=1))
+    metrics = EngineMetrics(
+        info=lambda: info, counts=lambda: EngineCounters(events=7, probes=3, failed_probes=1)
+    )
     metrics.observe("POST", "/containers/{id}/start", 204, 0.25)
     metrics.observe("POST", "/build", 200, 1.0)
     lines = metrics.render().decode().splitlines()

@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.server.old_creation import adapt
+from sampan.server.old_creation import adapt_request
 from sampan.wire.containers import (
     CreateRequest,
     EndpointSettings,
@@ -19,7 +19,7 @@ from sampan.wire.versions import ApiVersion
 
 
 def host(version, **settings):
-    return adapt(
+    return adapt_request(
         CreateRequest(HostConfig=HostSettings(**settings)), ApiVersion(1, version)
     ).HostConfig
 
@@ -47,10 +47,10 @@ def test_what_a_version_did_not_have_says_nothing():
             EndpointsConfig={"n": EndpointSettings(MacAddress="02:00:00:00:00:01")}
         ),
     )
-    old = adapt(request, ApiVersion(1, 43))
+    old = adapt_request(request, ApiVersion(1, 43))
     assert old.Healthcheck == HealthConfig(Retries=2)
     assert old.NetworkingConfig.EndpointsConfig == {"n": EndpointSettings()}
-    assert adapt(request, ApiVersion(1, 44)) == request
+    assert adapt_request(request, ApiVersion(1, 44)) == request
 
 
 def test_what_would_be_dangerous_to_ignore_is_refused():

@@ -18,7 +18,7 @@ def saving(write):
     async def handler(call):
         outlet = SocketOutlet(call)
         chunks = produced(write, outlet)
-        return await streams.raw(call, chunks, "application/x-tar", outlet=outlet)
+        return await streams.send_bytes(call, chunks, "application/x-tar", outlet=outlet)
 
     return [Route("GET", "/save", handler)]
 

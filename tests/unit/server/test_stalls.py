@@ -6,7 +6,7 @@ import pytest
 
 from sampan.lib.bridge import produced
 from sampan.server import hijack, streams
-from sampan.server.connection import Handed
+from sampan.server.connection import NoResponse
 from sampan.server.outlet import SocketOutlet
 from sampan.server.routes import Route
 
@@ -34,7 +34,7 @@ class Calls:
 
         async def download(call):
             outlet = SocketOutlet(call) if call.flag("outlet") else None
-            await streams.raw(call, produced(write, outlet), "a/b", outlet=outlet)
+            await streams.send_bytes(call, produced(write, outlet), "a/b", outlet=outlet)
 
         async def attach(call):
             stream = await hijack.upgrade(call, tty=True)
@@ -55,7 +55,7 @@ class Calls:
                 await work(call)
             finally:
                 self.ended.set()
-            return Handed()
+            return NoResponse()
 
         return handler
 

@@ -25,7 +25,7 @@ def progress_of(*items, error=None):
             raise error
 
     async def handler(call):
-        return await streams.progress(call, generate())
+        return await streams.send_progress(call, generate())
 
     return [Route("POST", "/pull", handler)]
 
@@ -63,7 +63,7 @@ async def test_work_is_cancelled_and_cleaned_up_when_the_client_leaves(served):
             cleaned.set()
 
     async def handler(call):
-        return await streams.progress(call, endless())
+        return await streams.send_progress(call, endless())
 
     async with served([Route("POST", "/pull", handler)]) as client:
         reader, writer = await client.connect()
@@ -82,7 +82,7 @@ async def test_headers_go_out_at_once_when_asked(served):
         yield b"event"
 
     async def handler(call):
-        return await streams.raw(call, later(), "application/json", at_once=True)
+        return await streams.send_bytes(call, later(), "application/json", at_once=True)
 
     async with served([Route("GET", "/events", handler)]) as client:
         reader, writer = await client.connect()
@@ -100,7 +100,7 @@ async def test_raw_stream_that_breaks_is_cut_short(served):
         raise OSError("disk")
 
     async def handler(call):
-        return await streams.raw(call, breaking(), "application/x-tar")
+        return await streams.send_bytes(call, breaking(), "application/x-tar")
 
     async with served([Route("GET", "/tar", handler)]) as client:
         answer = await client.ask("GET /tar")
@@ -114,7 +114,7 @@ async def test_raw_stream_error_before_the_first_byte_is_a_status(served):
         yield b""
 
     async def handler(call):
-        return await streams.raw(call, failing(), "application/x-tar")
+        return await streams.send_bytes(call, failing(), "application/x-tar")
 
     async with served([Route("GET", "/tar", handler)]) as client:
         assert (await client.ask("GET /tar")).status == 404
@@ -126,7 +126,7 @@ async def test_stopping_the_server_ends_open_streams(served):
         await asyncio.Event().wait()
 
     async def handler(call):
-        return await streams.raw(call, endless(), "application/json")
+        return await streams.send_bytes(call, endless(), "application/json")
 
     async with served([Route("GET", "/events", handler)]) as client:
         reader, writer = await client.connect()

@@ -1,7 +1,7 @@
 """Answers since API 1.52: what isn't set or was said twice is gone."""
 
 from sampan.wire import recent
-from sampan.wire.disk_totals import totals
+from sampan.wire.disk_totals import compute_totals
 
 
 def test_a_container_has_its_addresses_in_its_networks_only():
@@ -11,7 +11,7 @@ def test_a_container_has_its_addresses_in_its_networks_only():
         "Config": {"OnBuild": None, "Cmd": None},
         "NetworkSettings": {**settings, "IPAddress": "10.0.0.2", "Gateway": "10.0.0.1"},
     }
-    assert recent.container(plain) == {
+    assert recent.adapt_container(plain) == {
         "Id": "a",
         "Config": {"Cmd": None},
         "NetworkSettings": settings,
@@ -21,10 +21,14 @@ def test_a_container_has_its_addresses_in_its_networks_only():
 def test_an_image_tells_what_is_set():
     config = {"Cmd": ["a"], "Env": None, "Labels": None, "User": "", "Tty": False}
     plain = {"Id": "a", "Parent": "", "Comment": "c", "Container": "", "Config": config}
-    assert recent.image(plain, (1, 52)) == {"Id": "a", "Comment": "c", "Config": {"Cmd": ["a"]}}
-    assert "Tty" not in recent.image(plain, (1, 50))["Config"]
-    assert "Env" in recent.image(plain, (1, 50))["Config"]
-    assert recent.image(plain, (1, 49)) == plain
+    assert recent.adapt_image(plain, (1, 52)) == {
+        "Id": "a",
+        "Comment": "c",
+        "Config": {"Cmd": ["a"]},
+    }
+    assert "Tty" not in recent.adapt_image(plain, (1, 50))["Config"]
+    assert "Env" in recent.adapt_image(plain, (1, 50))["Config"]
+    assert recent.adapt_image(plain, (1, 49)) == plain
 
 
 def test_disk_usage_is_added_up():
@@ -38,9 +42,9 @@ def test_disk_usage_is_added_up():
         "Volumes": [{"UsageData": {"RefCount": 0, "Size": 7}}],
         "BuildCache": None,
     }
-    assert totals(usage, verbose=False) == {
+    assert compute_totals(usage, verbose=False) == {
         "ImageUsage": {"ActiveCount": 1, "TotalCount": 2, "Reclaimable": 70, "TotalSize": 100},
         "ContainerUsage": {"ActiveCount": 1, "TotalCount": 2, "Reclaimable": 3, "TotalSize": 8},
         "VolumeUsage": {"ActiveCount": 0, "TotalCount": 1, "Reclaimable": 7, "TotalSize": 7},
     }
-    assert totals(usage, verbose=True)["VolumeUsage"]["Items"] == usage["Volumes"]
+    assert compute_totals(usage, verbose=True)["VolumeUsage"]["Items"] == usage["Volumes"]

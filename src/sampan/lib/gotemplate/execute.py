@@ -9,7 +9,7 @@ from __future__ import annotations
 from sampan.lib.gotemplate.functions import FUNCTIONS, FunctionError
 from sampan.lib.gotemplate.nodes import (
     Action,
-    Block,
+    BlockNode,
     Command,
     Constant,
     Dot,
@@ -18,12 +18,20 @@ from sampan.lib.gotemplate.nodes import (
     Group,
     Jump,
     Node,
-    Pipeline,
+    PipelineNode,
     TemplateError,
     Text,
     Variable,
 )
-from sampan.lib.gotemplate.values import NO_VALUE, GoStruct, NoValue, Record, show, truth, type_name
+from sampan.lib.gotemplate.values import (
+    NO_VALUE,
+    GoStruct,
+    NoValue,
+    Record,
+    is_true,
+    show,
+    type_name,
+)
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -83,25 +91,25 @@ class Execution:
                 value = self._evaluate_pipeline(node.pipeline, dot)
                 if not node.pipeline.names:
                     self._out.append(show(value))
-            elif isinstance(node, Block):
+            elif isinstance(node, BlockNode):
                 self._run_block(node, dot)
             elif isinstance(node, Jump):
                 raise _Break if node.source == "break" else _Continue
 
-    def _run_block(self, node: Block, dot: object) -> None:
+    def _run_block(self, node: BlockNode, dot: object) -> None:
         mark = len(self._variables)
         if node.source == "range":
             self._run_range(node, dot)
         else:
             value = self._evaluate_pipeline(node.pipeline, dot)
             inner = value if node.source == "with" else dot
-            if truth(value):
+            if is_true(value):
                 self.run(node.body, inner)
             else:
                 self.run(node.otherwise, dot)
         del self._variables[mark:]
 
-    def _run_range(self, node: Block, dot: object) -> None:
+    def _run_range(self, node: BlockNode, dot: object) -> None:
         names = node.pipeline.names
         value = self._evaluate_pipeline(node.pipeline, dot, declare=False)
         items = self._list_items(node, value)
@@ -122,7 +130,7 @@ class Execution:
         if not items:
             self.run(node.otherwise, dot)
 
-    def _list_items(self, node: Block, value: object) -> list[tuple[object, object]]:
+    def _list_items(self, node: BlockNode, value: object) -> list[tuple[object, object]]:
         if value is None or isinstance(value, NoValue):
             return []
         if isinstance(value, dict) and not isinstance(value, GoStruct):
@@ -133,7 +141,9 @@ class Execution:
             return [(number, number) for number in range(value)]
         raise self.fail(node.pipeline, f"range can't iterate over {show(value)}")
 
-    def _evaluate_pipeline(self, node: Pipeline, dot: object, *, declare: bool = True) -> object:
+    def _evaluate_pipeline(
+        self, node: PipelineNode, dot: object, *, declare: bool = True
+    ) -> object:
         value: object = _ABSENT
         for command in node.commands:
             value = self._evaluate_command(command, dot, value)
@@ -144,7 +154,7 @@ class Execution:
                 self._assign(node, value)
         return value
 
-    def _assign(self, node: Pipeline, value: object) -> None:
+    def _assign(self, node: PipelineNode, value: object) -> None:
         for index in range(len(self._variables) - 1, -1, -1):
             if self._variables[index][0] == node.names[0]:
                 self._variables[index] = (node.names[0], value)
@@ -188,7 +198,7 @@ class Execution:
         value: object = NO_VALUE
         for argument in rest:
             value = self._evaluate(argument, dot)
-            if truth(value) == (name == "or"):
+            if is_true(value) == (name == "or"):
                 return value
         return value if final is _ABSENT else final
 

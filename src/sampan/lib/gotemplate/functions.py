@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sampan.lib.gotemplate.formatting import sprintf
-from sampan.lib.gotemplate.values import GoStruct, NoValue, show, to_json, truth, type_name
+from sampan.lib.gotemplate.values import GoStruct, NoValue, is_true, show, to_json, type_name
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -149,7 +149,7 @@ def _translate(table: dict[str, str], *values: object) -> str:
 
 
 def _negate(value: object) -> bool:
-    return not truth(value)
+    return not is_true(value)
 
 
 def _is_different(first: object, second: object) -> bool:

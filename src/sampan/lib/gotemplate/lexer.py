@@ -26,7 +26,7 @@ def fail(text: str, offset: int, reason: str) -> TemplateError:
     return TemplateError(f"template: :{line}: {reason}")
 
 
-def tokens(text: str) -> Iterator[Token]:
+def scan_tokens(text: str) -> Iterator[Token]:
     position = 0
     trim = False
     while position < len(text):

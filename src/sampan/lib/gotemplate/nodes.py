@@ -79,7 +79,7 @@ class Command(Node):
         self.arguments = arguments
 
 
-class Pipeline(Node):
+class PipelineNode(Node):
     """Commands joined by `|`; the value goes to `names` by declaration or assignment."""
 
     __slots__ = ("commands", "declares", "names")
@@ -101,7 +101,7 @@ class Group(Node):
 
     __slots__ = ("pipeline",)
 
-    def __init__(self, position: int, pipeline: Pipeline) -> None:
+    def __init__(self, position: int, pipeline: PipelineNode) -> None:
         super().__init__(position, f"({pipeline})")
         self.pipeline = pipeline
 
@@ -113,7 +113,7 @@ class Text(Node):
 class Action(Node):
     __slots__ = ("pipeline",)
 
-    def __init__(self, pipeline: Pipeline) -> None:
+    def __init__(self, pipeline: PipelineNode) -> None:
         super().__init__(pipeline.position, str(pipeline))
         self.pipeline = pipeline
 
@@ -124,7 +124,7 @@ class Jump(Node):
     __slots__ = ()
 
 
-class Block(Node):
+class BlockNode(Node):
     """`if`, `with` or `range`: `source` is the keyword."""
 
     __slots__ = ("body", "otherwise", "pipeline")
@@ -133,7 +133,7 @@ class Block(Node):
         self,
         position: int,
         keyword: str,
-        pipeline: Pipeline,
+        pipeline: PipelineNode,
         body: list[Node],
         otherwise: list[Node],
     ) -> None:

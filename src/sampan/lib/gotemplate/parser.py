@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from sampan.lib.gotemplate.lexer import fail, tokens, unquote
+from sampan.lib.gotemplate.lexer import fail, scan_tokens, unquote
 from sampan.lib.gotemplate.nodes import (
     Action,
-    Block,
+    BlockNode,
     Command,
     Constant,
     Dot,
@@ -14,7 +14,7 @@ from sampan.lib.gotemplate.nodes import (
     Group,
     Jump,
     Node,
-    Pipeline,
+    PipelineNode,
     TemplateError,
     Text,
     Variable,
@@ -45,7 +45,7 @@ class _Parser:
     def __init__(self, text: str, functions: Container[str]) -> None:
         self.text = text
         self.functions = functions
-        self._tokens = list(tokens(text))
+        self._tokens = list(scan_tokens(text))
         self._next = 0
         self._ranges = 0  # around what is being read
 
@@ -109,7 +109,7 @@ class _Parser:
             raise self.fail(f"{{{{{keyword}}}}} is not available in a format")
         return self._parse_control(offset, keyword)
 
-    def _parse_control(self, offset: int, keyword: str) -> Block:
+    def _parse_control(self, offset: int, keyword: str) -> BlockNode:
         pipeline = self._parse_pipeline(keyword)
         self._close(keyword)
         self._ranges += keyword == "range"
@@ -127,7 +127,7 @@ class _Parser:
                 otherwise, stop = self.parse_nodes(inside=keyword)
                 if stop == "else":
                     raise self.fail("expected end; found {{else}}")
-        return Block(offset, keyword, pipeline, body, otherwise)
+        return BlockNode(offset, keyword, pipeline, body, otherwise)
 
     def _take_declared(self) -> tuple[list[str], bool]:
         """Take the variables before `:=` or `=`, if any; return them and whether it was `:=`."""
@@ -148,7 +148,7 @@ class _Parser:
         self._next = start
         return [], False
 
-    def _parse_pipeline(self, where: str) -> Pipeline:
+    def _parse_pipeline(self, where: str) -> PipelineNode:
         self.skip_space()
         offset = self.peek()[1]
         names, declares = self._take_declared()
@@ -165,7 +165,7 @@ class _Parser:
             self.take()
         if not commands:
             raise self.fail(f"missing value for {where}")
-        return Pipeline(offset, commands, names, declares=declares)
+        return PipelineNode(offset, commands, names, declares=declares)
 
     def _parse_operands(self) -> list[Node]:
         arguments: list[Node] = []

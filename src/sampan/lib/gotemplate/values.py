@@ -78,7 +78,7 @@ class Record:
         return encode(plain, sort_keys=True, escape_html=True)
 
 
-def truth(value: object) -> bool:
+def is_true(value: object) -> bool:
     """Return whether Go's templates count the value as true."""
     if isinstance(value, GoStruct | Record):
         return True

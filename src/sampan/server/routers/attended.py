@@ -21,11 +21,11 @@ from aiohttp import web
 from sampan.engine.containers.io.attach import AttachOptions
 from sampan.engine.containers.run.attended import Attendance, AttendedRun
 from sampan.lib.dataclass import dataclass
-from sampan.server.call import Call
-from sampan.server.connection import Handed
-from sampan.server.errors import expected, status_of, text_of
+from sampan.server.call import EngineCall
+from sampan.server.connection import NoResponse
+from sampan.server.errors import convert_error, describe_error, find_status
 from sampan.server.hijack import bridge, upgrade
-from sampan.server.old_creation import READ_ONLY_BELOW_SINCE, adapt, port_warnings
+from sampan.server.old_creation import READ_ONLY_BELOW_SINCE, adapt_request, list_port_warnings
 from sampan.server.routes import Route
 from sampan.wire import codec
 from sampan.wire.containers import CreateRequest
@@ -35,30 +35,30 @@ STATUS_STREAM = 4  # a stream that Docker doesn't have
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class AttendedRouter:
+class RunRouter:
     attendance: Attendance
 
     def routes(self) -> list[Route]:
         return [Route("POST", "/sampan/run", self.run)]
 
-    async def run(self, call: Call) -> web.StreamResponse:
+    async def run(self, call: EngineCall) -> web.StreamResponse:
         request = await call.body(CreateRequest)
         streams = {name: call.flag(name) for name in ("stdin", "stdout", "stderr")}
         run = await self.attendance.make(
-            adapt(request, call.answers),
+            adapt_request(request, call.answers),
             AttachOptions(**streams, stream=True, detach_keys=call.text("detachKeys")),
             name=call.text("name") or None,
             platform=call.text("platform") or None,
             read_only_below=call.version >= READ_ONLY_BELOW_SINCE,
         )
-        warnings = [*run.created.warnings, *port_warnings(request, call.version)]
+        warnings = [*run.created.warnings, *list_port_warnings(request, call.version)]
         shown = _RunSession(run, warnings, stays=not call.flag("detach"))
         try:
             await bridge(await upgrade(call, tty=False), shown)
         finally:
             await shown.aclose()
             await run.aclose()
-        return Handed()
+        return NoResponse()
 
 
 class _RunSession:
@@ -90,8 +90,8 @@ class _RunSession:
         try:
             await run.start()
         except Exception as error:  # noqa: BLE001 - told to the client
-            failure = expected(error, what=f"run {run.created.id}")
-            told = {"Status": status_of(failure), "Message": text_of(failure)}
+            failure = convert_error(error, what=f"run {run.created.id}")
+            told = {"Status": find_status(failure), "Message": describe_error(failure)}
             yield _frame_status({"Error": told})
             return
         yield _frame_status({"Started": True})

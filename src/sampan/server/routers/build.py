@@ -9,7 +9,7 @@ from sampan.engine.builds.cache_use import BuildCacheUse
 from sampan.engine.builds.request import parse_build_query
 from sampan.lib.dataclass import dataclass
 from sampan.server import streams
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.server.routes import Route
 from sampan.wire.versions import ApiVersion
 
@@ -27,19 +27,19 @@ class BuildRouter:
             Route("POST", "/build/cancel", self.cancel, ApiVersion(1, 39)),
         ]
 
-    async def build(self, call: Call) -> web.StreamResponse:
+    async def build(self, call: EngineCall) -> web.StreamResponse:
         query = call.request.query
         values = {name: query.getall(name) for name in query}
         if call.text("version") == "2":
-            return await streams.progress(call, self.buildkit.build(values, call.chunks()))
+            return await streams.send_progress(call, self.buildkit.build(values, call.chunks()))
         request = parse_build_query(values, call.registry_keychain())
-        return await streams.progress(call, self.builds.build(request, call.chunks()))
+        return await streams.send_progress(call, self.builds.build(request, call.chunks()))
 
-    async def cancel(self, call: Call) -> web.Response:
+    async def cancel(self, call: EngineCall) -> web.Response:
         self.buildkit.cancel(call.text("id"))
         return call.empty(204)
 
-    async def prune(self, call: Call) -> web.Response:
+    async def prune(self, call: EngineCall) -> web.Response:
         pruned = await self.cache.prune(parse_prune_query(call.text))
         return call.reply(
             {

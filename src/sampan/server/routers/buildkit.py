@@ -23,9 +23,9 @@ from sampan.rpc.calls import Exchange, Metadata, ask
 from sampan.rpc.connection import SWITCH, GrpcConnection, Handler
 from sampan.rpc.nested import Nested
 from sampan.rpc.streams import Stream
-from sampan.server.call import Call
-from sampan.server.connection import Handed
-from sampan.server.errors import expected
+from sampan.server.call import EngineCall
+from sampan.server.connection import NoResponse
+from sampan.server.errors import convert_error
 from sampan.server.routes import Route
 from sampan.wire.buildkit.session import HEALTH
 
@@ -73,7 +73,7 @@ class BuildKitRouter:
             Route("POST", "/grpc", self.serve_grpc),
         ]
 
-    async def serve_grpc(self, call: Call) -> web.StreamResponse:
+    async def serve_grpc(self, call: EngineCall) -> web.StreamResponse:
         _check_upgrade(call)
         connection = GrpcConnection(
             call.connection,
@@ -84,9 +84,9 @@ class BuildKitRouter:
             headers=_make_time_header,
         )
         await connection.run()
-        return Handed()
+        return NoResponse()
 
-    async def serve_session(self, call: Call) -> web.StreamResponse:
+    async def serve_session(self, call: EngineCall) -> web.StreamResponse:
         _check_upgrade(call)
         identifier = call.request.headers.get(_SESSION_ID, "")
         self._sessions.check_free(identifier)
@@ -94,7 +94,7 @@ class BuildKitRouter:
         connection = GrpcConnection(call.connection, calls_out=True, methods={}, greeting=SWITCH)
         shared_key = call.request.headers.get(_SHARED_KEY, "")
         await self._serve(identifier, methods, connection, shared_key)
-        return Handed()
+        return NoResponse()
 
     async def _serve_nested_session(self, stream: Stream) -> None:
         identifier = stream.headers.get(_SESSION_ID.lower(), "")
@@ -132,10 +132,10 @@ def _make_time_header() -> Metadata:
 
 
 def _convert_failure(error: Exception, path: str) -> SampanError:
-    return expected(error, what=path)
+    return convert_error(error, what=path)
 
 
-def _check_upgrade(call: Call) -> None:
+def _check_upgrade(call: EngineCall) -> None:
     wanted = call.request.headers.get("Upgrade", "")
     if wanted.lower() != "h2c":
         raise NoUpgrade(wanted)

@@ -6,7 +6,7 @@ from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.changes import Changes, CommitRequest
 from sampan.errors import InvalidArgument
 from sampan.server import streams
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.server.outlet import SocketOutlet
 from sampan.server.routes import Route
 from sampan.wire.containers import ContainerConfig
@@ -30,17 +30,17 @@ class ContainerFilesRouter:
             Route("POST", "/commit", self.commit),
         ]
 
-    async def stat(self, call: Call) -> web.Response:
+    async def stat(self, call: EngineCall) -> web.Response:
         facts = await self._archives.stat(call.params["id"], _read_path(call))
         return web.Response(headers={STAT_HEADER: facts.header()})
 
-    async def read(self, call: Call) -> web.StreamResponse:
+    async def read(self, call: EngineCall) -> web.StreamResponse:
         outlet = SocketOutlet(call)
         facts, chunks = await self._archives.get(call.params["id"], _read_path(call), outlet)
         headers = {STAT_HEADER: facts.header()}
-        return await streams.raw(call, chunks, TAR, headers=headers, outlet=outlet)
+        return await streams.send_bytes(call, chunks, TAR, headers=headers, outlet=outlet)
 
-    async def write(self, call: Call) -> web.Response:
+    async def write(self, call: EngineCall) -> web.Response:
         await self._archives.put(
             call.params["id"],
             _read_path(call),
@@ -50,16 +50,16 @@ class ContainerFilesRouter:
         )
         return call.empty(200)
 
-    async def list_changes(self, call: Call) -> web.Response:
+    async def list_changes(self, call: EngineCall) -> web.Response:
         found = list(await self._changes.list(call.params["id"]))
         return call.reply(found or None)
 
-    async def export(self, call: Call) -> web.StreamResponse:
+    async def export(self, call: EngineCall) -> web.StreamResponse:
         outlet = SocketOutlet(call)
         chunks = self._changes.export(call.params["id"], outlet)
-        return await streams.raw(call, chunks, "application/octet-stream", outlet=outlet)
+        return await streams.send_bytes(call, chunks, "application/octet-stream", outlet=outlet)
 
-    async def commit(self, call: Call) -> web.Response:
+    async def commit(self, call: EngineCall) -> web.Response:
         request = CommitRequest(
             container=call.text("container"),
             repo=call.text("repo"),
@@ -73,7 +73,7 @@ class ContainerFilesRouter:
         return call.reply({"Id": await self._changes.commit(request)}, status=201)
 
 
-def _read_path(call: Call) -> str:
+def _read_path(call: EngineCall) -> str:
     path = call.text("path")
     if not path:
         raise InvalidArgument("bad parameter: path cannot be empty")

@@ -8,11 +8,11 @@ from sampan.errors import InvalidArgument, SampanError
 from sampan.lib import gotime
 from sampan.lib.dataclass import replace
 from sampan.server import streams
-from sampan.server.call import Call
-from sampan.server.connection import Handed
-from sampan.server.errors import status_of, text_of
-from sampan.server.hijack import RAW, bridge, content_type, upgrade
-from sampan.server.routers.exec import size_of
+from sampan.server.call import EngineCall
+from sampan.server.connection import NoResponse
+from sampan.server.errors import describe_error, find_status
+from sampan.server.hijack import RAW, bridge, choose_content_type, upgrade
+from sampan.server.routers.exec import read_terminal_size
 from sampan.server.routes import Route
 from sampan.server.websocket import accept
 from sampan.wire.versions import ApiVersion
@@ -34,19 +34,19 @@ class ContainerIoRouter:
             Route("GET", "/containers/{id}/logs", self.send_logs),
         ]
 
-    async def attach(self, call: Call) -> web.StreamResponse:
+    async def attach(self, call: EngineCall) -> web.StreamResponse:
         try:
             session = await self._attacher.attach(call.params["id"], _read_attach_options(call))
         except SampanError as error:  # dockerd writes this one as plain text
-            body = f"{text_of(error)}\r\n".encode()
-            return web.Response(status=status_of(error), body=body, content_type=RAW)
+            body = f"{describe_error(error)}\r\n".encode()
+            return web.Response(status=find_status(error), body=body, content_type=RAW)
         try:
             await bridge(await upgrade(call, tty=session.tty), session)
         finally:
             await session.aclose()
-        return Handed()
+        return NoResponse()
 
-    async def attach_websocket(self, call: Call) -> web.StreamResponse:
+    async def attach_websocket(self, call: EngineCall) -> web.StreamResponse:
         options = _read_attach_options(call)
         if call.version < WEBSOCKET_STREAMS_SINCE:
             options = replace(options, stdin=True, stdout=True, stderr=True)
@@ -58,27 +58,29 @@ class ContainerIoRouter:
             await session.aclose()
         return socket
 
-    async def resize(self, call: Call) -> web.Response:
-        rows, columns = size_of(call)
+    async def resize(self, call: EngineCall) -> web.Response:
+        rows, columns = read_terminal_size(call)
         await self._attacher.resize(call.params["id"], rows=rows, columns=columns)
         return call.empty(200)
 
-    async def send_logs(self, call: Call) -> web.StreamResponse:
+    async def send_logs(self, call: EngineCall) -> web.StreamResponse:
         options = LogOptions(
             stdout=call.flag("stdout"),
             stderr=call.flag("stderr"),
             follow=call.flag("follow"),
             timestamps=call.flag("timestamps"),
             details=call.flag("details"),
-            tail=tail(call.text("tail")),
-            since_ns=moment_ns(call, "since"),
-            until_ns=moment_ns(call, "until") if call.version >= ApiVersion(1, 35) else 0,
+            tail=parse_tail(call.text("tail")),
+            since_ns=read_moment_ns(call, "since"),
+            until_ns=read_moment_ns(call, "until") if call.version >= ApiVersion(1, 35) else 0,
         )
         tty, chunks = self._logs.open(call.params["id"], options)
-        return await streams.raw(call, chunks, content_type(call, tty=tty), at_once=True)
+        return await streams.send_bytes(
+            call, chunks, choose_content_type(call, tty=tty), at_once=True
+        )
 
 
-def _read_attach_options(call: Call) -> AttachOptions:
+def _read_attach_options(call: EngineCall) -> AttachOptions:
     return AttachOptions(
         stdin=call.flag("stdin"),
         stdout=call.flag("stdout"),
@@ -89,12 +91,12 @@ def _read_attach_options(call: Call) -> AttachOptions:
     )
 
 
-def tail(text: str) -> int | None:
+def parse_tail(text: str) -> int | None:
     """Parse the number of last lines to show. Anything but a number means all, as in dockerd."""
     return int(text) if text.isdecimal() else None
 
 
-def moment_ns(call: Call, name: str) -> int:
+def read_moment_ns(call: EngineCall, name: str) -> int:
     """Return a time in the query as Unix nanoseconds, 0 if absent. Raises InvalidArgument."""
     text = call.text(name)
     if not text or text == "0":

@@ -4,11 +4,11 @@ from aiohttp import web
 
 from sampan.engine.disk_usage import DiskUsages
 from sampan.errors import InvalidArgument
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.server.routes import Route
 from sampan.wire import recent
 from sampan.wire.codec import to_plain
-from sampan.wire.disk_totals import totals
+from sampan.wire.disk_totals import compute_totals
 from sampan.wire.images import summary_for
 from sampan.wire.versions import ApiVersion
 
@@ -22,7 +22,7 @@ class DiskUsageRouter:
     def routes(self) -> list[Route]:
         return [Route("GET", "/system/df", self.measure, ApiVersion(1, 25))]
 
-    async def measure(self, call: Call) -> web.Response:
+    async def measure(self, call: EngineCall) -> web.Response:
         kinds = frozenset(call.texts("type")) or USAGE_KINDS
         for kind in sorted(kinds - USAGE_KINDS):
             raise InvalidArgument(f"unknown object type: {kind}")
@@ -32,5 +32,5 @@ class DiskUsageRouter:
             found["Images"] = [summary_for(call.version, image) for image in usage.Images]
         if call.answers < recent.SINCE:
             return call.reply_plain(found)
-        since = totals(found, verbose=call.flag("verbose"))
+        since = compute_totals(found, verbose=call.flag("verbose"))
         return call.reply_plain({**found, **since} if call.answers == recent.SINCE else since)

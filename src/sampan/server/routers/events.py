@@ -11,10 +11,10 @@ from sampan.errors import InvalidArgument
 from sampan.lib import gotime
 from sampan.lib.broadcast import Subscription
 from sampan.server import streams
-from sampan.server.call import JSON, Call
+from sampan.server.call import JSON, EngineCall
 from sampan.server.routes import Route
 from sampan.wire import recent
-from sampan.wire.events import event_message
+from sampan.wire.events import make_event_message
 from sampan.wire.filters import Filters
 from sampan.wire.versions import ApiVersion
 
@@ -38,7 +38,7 @@ class EventsRouter:
     def routes(self) -> list[Route]:
         return [Route("GET", "/events", self.send_events)]
 
-    async def send_events(self, call: Call) -> web.StreamResponse:
+    async def send_events(self, call: EngineCall) -> web.StreamResponse:
         since_ns, until_ns = (
             _parse_moment_ns(call.text("since")),
             _parse_moment_ns(call.text("until")),
@@ -48,7 +48,7 @@ class EventsRouter:
         wanted = call.filters()
         kind = _choose_content_type(call)
         found = self._select(since_ns, until_ns, wanted, _make_encoder(call, kind))
-        return await streams.raw(call, found, kind, at_once=True)
+        return await streams.send_bytes(call, found, kind, at_once=True)
 
     async def _select(
         self,
@@ -64,7 +64,7 @@ class EventsRouter:
         with self._events.subscribe() as live:
             if since_ns is not None or until_ns is not None:
                 for event in self._events.history(since_ns or 0, until_ns):
-                    if matches(event, wanted):
+                    if matches_filters(event, wanted):
                         yield encode(event)
             left_s = None
             if until_ns is not None:
@@ -72,7 +72,7 @@ class EventsRouter:
                 if left_s <= 0:
                     return
             async for event in _follow_for(live, left_s):
-                if matches(event, wanted):
+                if matches_filters(event, wanted):
                     yield encode(event)
 
 
@@ -95,14 +95,14 @@ def _parse_moment_ns(text: str) -> int | None:
         raise InvalidArgument(f'strconv.ParseInt: parsing "{text}": invalid syntax') from None
 
 
-def _choose_content_type(call: Call) -> str:
+def _choose_content_type(call: EngineCall) -> str:
     """Return the first offered content type that the client accepts, or plain JSON."""
     accepted = call.request.headers.get("Accept", "")
     offered = [kind for kind, since in _KINDS.items() if call.version >= since]
     return next((kind for kind in offered if kind in accepted), JSON)
 
 
-def _make_encoder(call: Call, kind: str) -> Callable[[Event], bytes]:
+def _make_encoder(call: EngineCall, kind: str) -> Callable[[Event], bytes]:
     begin = _RECORD if kind == _SEQUENCE else b""
     repeats = call.answers < recent.SINCE
     return lambda event: begin + encode(event, repeats=repeats)
@@ -110,7 +110,7 @@ def _make_encoder(call: Call, kind: str) -> Callable[[Event], bytes]:
 
 def encode(event: Event, *, repeats: bool = True) -> bytes:
     """Return an event as a line of JSON; with `repeats` it has the members dropped in API 1.52."""
-    message = event_message(
+    message = make_event_message(
         kind=event.type,
         action=event.action,
         actor_id=event.actor_id,
@@ -122,7 +122,7 @@ def encode(event: Event, *, repeats: bool = True) -> bytes:
     return msgspec.json.encode(message) + b"\n"
 
 
-def matches(event: Event, wanted: Filters) -> bool:
+def matches_filters(event: Event, wanted: Filters) -> bool:
     """Return whether an event passes the filters of GET /events."""
     return (
         _matches_action(event.action, wanted)

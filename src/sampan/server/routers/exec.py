@@ -4,9 +4,9 @@ from aiohttp import web
 
 from sampan.engine.containers.io.execs import Execs
 from sampan.errors import InvalidArgument, SampanError
-from sampan.server.call import Call
-from sampan.server.connection import Handed
-from sampan.server.errors import text_of
+from sampan.server.call import EngineCall
+from sampan.server.connection import NoResponse
+from sampan.server.errors import describe_error
 from sampan.server.hijack import bridge, upgrade
 from sampan.server.routes import Route
 from sampan.wire.execs import ExecCreate, ExecStart
@@ -25,11 +25,11 @@ class ExecRouter:
             Route("GET", "/exec/{id}/json", self.inspect),
         ]
 
-    async def create(self, call: Call) -> web.Response:
+    async def create(self, call: EngineCall) -> web.Response:
         made = await self._execs.create(call.params["id"], await call.body(ExecCreate))
         return call.reply({"Id": made}, status=201)
 
-    async def start(self, call: Call) -> web.StreamResponse:
+    async def start(self, call: EngineCall) -> web.StreamResponse:
         exec_id = call.params["id"]
         request = await call.body(ExecStart)
         await self._execs.inspect(exec_id)  # an unknown one is a 404, not a stream
@@ -41,10 +41,10 @@ class ExecRouter:
             session = await self._execs.start(exec_id, request)
         except SampanError as error:
             # The client has its 101 already: what went wrong is the output; inspect has the code.
-            line = f"{text_of(error)}\r\n".encode()
+            line = f"{describe_error(error)}\r\n".encode()
             await stream.write(line if request.Tty else frame(Stream.STDOUT, line))
             await stream.finish()
-            return Handed()
+            return NoResponse()
         except BaseException:
             stream.close()
             raise
@@ -53,26 +53,26 @@ class ExecRouter:
             await bridge(stream, session)
         finally:
             await session.aclose()
-        return Handed()
+        return NoResponse()
 
-    async def resize(self, call: Call) -> web.Response:
-        rows, columns = size_of(call)
+    async def resize(self, call: EngineCall) -> web.Response:
+        rows, columns = read_terminal_size(call)
         await self._execs.resize(call.params["id"], rows=rows, columns=columns)
         return call.empty(200)
 
-    async def inspect(self, call: Call) -> web.Response:
+    async def inspect(self, call: EngineCall) -> web.Response:
         return call.reply(await self._execs.inspect(call.params["id"]))
 
 
 LARGEST_EXTENT = 0xFFFF  # struct winsize has 16 bits for each
 
 
-def size_of(call: Call) -> tuple[int, int]:
+def read_terminal_size(call: EngineCall) -> tuple[int, int]:
     """Return the rows and columns of a resize request. Raises InvalidArgument."""
     return _read_extent(call, "h", "height"), _read_extent(call, "w", "width")
 
 
-def _read_extent(call: Call, name: str, what: str) -> int:
+def _read_extent(call: EngineCall, name: str, what: str) -> int:
     text = call.request.query.get(name, "")
     digits = text.removeprefix("-")
     if not (digits.isascii() and digits.isdecimal()):

@@ -11,7 +11,7 @@ from sampan.engine.images.search import ImageSearch
 from sampan.engine.images.tag import Tagger
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.server.routes import Route
 from sampan.wire import recent
 from sampan.wire.filters import Filters
@@ -55,7 +55,7 @@ class ImagesRouter:
             ),
         ]
 
-    async def list(self, call: Call) -> web.Response:
+    async def list(self, call: EngineCall) -> web.Response:
         identity = call.version >= IDENTITY_SINCE and call.flag("identity")
         if identity and not call.flag("manifests"):
             raise InvalidArgument("conflicting options: identity requires manifests=1")
@@ -69,16 +69,16 @@ class ImagesRouter:
         )
         return call.reply_plain([summary_for(call.version, summary) for summary in found])
 
-    async def inspect(self, call: Call) -> web.Response:
+    async def inspect(self, call: EngineCall) -> web.Response:
         found = await self.inspector.inspect(
             call.params["name"],
             platform=call.platform(),
             manifests=call.version >= INSPECTED_SINCE and call.flag("manifests"),
         )
         shown = inspect_for(call.version, found)
-        return call.reply_plain(recent.image(shown, call.answers))
+        return call.reply_plain(recent.adapt_image(shown, call.answers))
 
-    async def list_attestations(self, call: Call) -> web.Response:
+    async def list_attestations(self, call: EngineCall) -> web.Response:
         platforms = call.every_platform()
         if len(platforms) > 1:
             raise InvalidArgument("only one platform can be asked for")
@@ -90,15 +90,15 @@ class ImagesRouter:
         )
         return call.reply(found)
 
-    async def show_history(self, call: Call) -> web.Response:
+    async def show_history(self, call: EngineCall) -> web.Response:
         name = call.params["name"]
         return call.reply(await self.inspector.history(name, platform=call.platform()))
 
-    async def tag(self, call: Call) -> web.Response:
+    async def tag(self, call: EngineCall) -> web.Response:
         await self.tagger.tag(call.params["name"], call.text("repo"), call.text("tag"))
         return call.empty(201)
 
-    async def remove(self, call: Call) -> web.Response:
+    async def remove(self, call: EngineCall) -> web.Response:
         name, force = call.params.get("name", ""), call.flag("force")
         if not name.strip():
             raise InvalidArgument("image name cannot be blank")
@@ -107,10 +107,10 @@ class ImagesRouter:
         )
         return call.reply(removed)
 
-    async def prune(self, call: Call) -> web.Response:
+    async def prune(self, call: EngineCall) -> web.Response:
         return call.reply(await self.pruner.prune(call.filters()))
 
-    async def search(self, call: Call) -> web.Response:
+    async def search(self, call: EngineCall) -> web.Response:
         found = await self.searcher.search(
             call.text("term"),
             limit=call.integer("limit") or 0,
@@ -119,12 +119,12 @@ class ImagesRouter:
         )
         return call.reply(found)
 
-    async def inspect_distribution(self, call: Call) -> web.Response:
+    async def inspect_distribution(self, call: EngineCall) -> web.Response:
         name = call.params["name"]
         return call.reply(await self.distribution.inspect(name, credentials=call.credentials()))
 
 
-def _read_filters(call: Call) -> Filters:
+def _read_filters(call: EngineCall) -> Filters:
     """Return the list's filters, including the name pattern that old clients give as `filter`."""
     filters = call.filters()
     pattern = call.text("filter")

@@ -12,15 +12,15 @@ from sampan.engine.containers.views.stats import Stats
 from sampan.engine.containers.views.top import Top
 from sampan.lib.dataclass import dataclass, field
 from sampan.server import streams
-from sampan.server.call import JSON, Call
+from sampan.server.call import JSON, EngineCall
 from sampan.server.routes import Route
 from sampan.wire import codec, recent
-from sampan.wire.container_views import ContainerSummary, inspect_for, summary_for
+from sampan.wire.container_views import ContainerSummary, adapt_inspect, adapt_summary
 from sampan.wire.filters import Filters
 from sampan.wire.stats import ContainerStats
 
 
-class KeptRows:
+class RowCache:
     """A cache of the JSON rows of the last `docker ps`.
 
     Making a row takes far longer than seeing that it hasn't changed. `shape` adapts a summary to
@@ -51,8 +51,8 @@ class InspectionRouter:
     inspector: Inspector
     processes: Top
     sampler: Stats
-    _rows: KeptRows = field(default_factory=KeptRows, init=False)
-    _old_rows: KeptRows = field(default_factory=lambda: KeptRows(summary_for), init=False)
+    _rows: RowCache = field(default_factory=RowCache, init=False)
+    _old_rows: RowCache = field(default_factory=lambda: RowCache(adapt_summary), init=False)
 
     def routes(self) -> list[Route]:
         return [
@@ -62,7 +62,7 @@ class InspectionRouter:
             Route("GET", "/containers/{id}/stats", self.send_stats),
         ]
 
-    async def list(self, call: Call) -> web.Response:
+    async def list(self, call: EngineCall) -> web.Response:
         found = await self.lister.rows(
             _read_filters(call),
             everything=call.flag("all"),
@@ -72,36 +72,36 @@ class InspectionRouter:
         kept = self._old_rows if call.version < recent.SINCE else self._rows
         return call.reply_plain(kept.encode(found))
 
-    async def inspect(self, call: Call) -> web.Response:
+    async def inspect(self, call: EngineCall) -> web.Response:
         found = await self.inspector.inspect(call.params["id"], size=call.flag("size"))
-        shown = inspect_for(call.version, found)
+        shown = adapt_inspect(call.version, found)
         if call.answers < recent.SINCE:
             return call.reply(shown)
-        return call.reply_plain(recent.container(codec.to_plain(shown)))
+        return call.reply_plain(recent.adapt_container(codec.to_plain(shown)))
 
-    async def list_processes(self, call: Call) -> web.Response:
+    async def list_processes(self, call: EngineCall) -> web.Response:
         table = await self.processes.top(call.params["id"], call.text("ps_args", "-ef"))
         return call.reply(
             {"Processes": [list(row) for row in table.rows], "Titles": list(table.titles)}
         )
 
-    async def send_stats(self, call: Call) -> web.StreamResponse:
+    async def send_stats(self, call: EngineCall) -> web.StreamResponse:
         follow = call.flag("stream", default=True)
         samples = self.sampler.stream(
             call.params["id"], follow=follow, one_shot=call.flag("one-shot")
         )
         encoded = _encode(samples, is_recent=call.answers >= recent.SINCE)
-        return await streams.raw(call, encoded, JSON, at_once=True)
+        return await streams.send_bytes(call, encoded, JSON, at_once=True)
 
 
 async def _encode(
     samples: AsyncIterator[ContainerStats], *, is_recent: bool
 ) -> AsyncIterator[bytes]:
     async for sample in samples:
-        yield codec.encode(recent.stats(codec.to_plain(sample)) if is_recent else sample)
+        yield codec.encode(recent.adapt_stats(codec.to_plain(sample)) if is_recent else sample)
 
 
-def _read_filters(call: Call) -> Filters:
+def _read_filters(call: EngineCall) -> Filters:
     """Return the list's filters, including the old parameters `before` and `since`."""
     filters = call.filters()
     old = {name: (call.text(name),) for name in ("before", "since") if call.text(name)}

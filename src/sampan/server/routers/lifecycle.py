@@ -18,8 +18,8 @@ from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import dataclass
 from sampan.runtime.devices import BLOCK_IO_FIELDS
 from sampan.server import streams
-from sampan.server.call import JSON, Call
-from sampan.server.old_creation import READ_ONLY_BELOW_SINCE, adapt, port_warnings
+from sampan.server.call import JSON, EngineCall
+from sampan.server.old_creation import READ_ONLY_BELOW_SINCE, adapt_request, list_port_warnings
 from sampan.server.routes import Route
 from sampan.wire import codec
 from sampan.wire.container_views import (
@@ -64,20 +64,20 @@ class LifecycleRouter:
             Route("DELETE", "/containers/{id:.*}", self.remove),  # a link's name has a slash
         ]
 
-    async def create(self, call: Call) -> web.Response:
+    async def create(self, call: EngineCall) -> web.Response:
         request = await call.optional_body(CreateRequest)
         if request is None:
             raise InvalidArgument("invalid JSON: EOF")
         made = await self.creator.create(
-            adapt(request, call.answers),
+            adapt_request(request, call.answers),
             name=call.text("name") or None,
             platform=call.text("platform") or None,
             read_only_below=call.version >= READ_ONLY_BELOW_SINCE,
         )
-        warnings = [*made.warnings, *port_warnings(request, call.version)]
+        warnings = [*made.warnings, *list_port_warnings(request, call.version)]
         return call.reply({"Id": made.id, "Warnings": warnings}, status=201)
 
-    async def start(self, call: Call) -> web.Response:
+    async def start(self, call: EngineCall) -> web.Response:
         if call.text("checkpoint"):
             raise Unsupported("starting from a checkpoint is not supported by this engine")
         if (call.request.content_length or 0) > _NO_SETTINGS_BYTES:
@@ -88,43 +88,43 @@ class LifecycleRouter:
         await self.starter.start(call.params["id"])
         return call.empty()
 
-    async def stop(self, call: Call) -> web.Response:
+    async def stop(self, call: EngineCall) -> web.Response:
         await self.stopper.stop(
             call.params["id"], timeout_s=call.integer("t"), signal_name=_read_stop_signal(call)
         )
         return call.empty()
 
-    async def restart(self, call: Call) -> web.Response:
+    async def restart(self, call: EngineCall) -> web.Response:
         await self.stopper.restart(
             call.params["id"], timeout_s=call.integer("t"), signal_name=_read_stop_signal(call)
         )
         return call.empty()
 
-    async def kill(self, call: Call) -> web.Response:
+    async def kill(self, call: EngineCall) -> web.Response:
         await self.stopper.kill(call.params["id"], call.text("signal"))
         return call.empty()
 
-    async def pause(self, call: Call) -> web.Response:
+    async def pause(self, call: EngineCall) -> web.Response:
         await self.pauser.pause(call.params["id"])
         return call.empty()
 
-    async def unpause(self, call: Call) -> web.Response:
+    async def unpause(self, call: EngineCall) -> web.Response:
         await self.pauser.unpause(call.params["id"])
         return call.empty()
 
-    async def wait(self, call: Call) -> web.StreamResponse:
+    async def wait(self, call: EngineCall) -> web.StreamResponse:
         """Send the headers at once and the exit code later: `docker run` starts after the
         headers.
         """
         condition = call.text("condition") if call.version >= CONDITIONS_SINCE else ""
         ticket = self.waiter.register(call.params["id"], condition)
-        return await streams.raw(call, _encode_outcome(ticket), JSON, at_once=True)
+        return await streams.send_bytes(call, _encode_outcome(ticket), JSON, at_once=True)
 
-    async def rename(self, call: Call) -> web.Response:
+    async def rename(self, call: EngineCall) -> web.Response:
         await self.renamer.rename(call.params["id"], call.text("name"))
         return call.empty()
 
-    async def update(self, call: Call) -> web.Response:
+    async def update(self, call: EngineCall) -> web.Response:
         request = await call.body(UpdateRequest)
         if call.version < PIDS_LIMIT_SINCE:
             request = msgspec.structs.replace(request, PidsLimit=None)
@@ -134,7 +134,7 @@ class LifecycleRouter:
         warnings = await self.updater.update(call.params["id"], request)
         return call.reply(ContainerUpdated(Warnings=list(warnings) or None))
 
-    async def remove(self, call: Call) -> web.Response:
+    async def remove(self, call: EngineCall) -> web.Response:
         await self.remover.remove(
             call.params["id"],
             force=call.flag("force"),
@@ -143,14 +143,14 @@ class LifecycleRouter:
         )
         return call.empty()
 
-    async def prune(self, call: Call) -> web.Response:
+    async def prune(self, call: EngineCall) -> web.Response:
         removed, freed = await self.remover.prune(call.filters())
         return call.reply(
             ContainersPruned(ContainersDeleted=list(removed) or None, SpaceReclaimed=freed)
         )
 
 
-def _read_stop_signal(call: Call) -> str | None:
+def _read_stop_signal(call: EngineCall) -> str | None:
     return call.text("signal") or None if call.version >= STOP_SIGNAL_SINCE else None
 
 

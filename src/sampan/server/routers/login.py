@@ -4,7 +4,7 @@ from aiohttp import web
 
 from sampan.registry import keychain
 from sampan.registry.login import Logins
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.server.routes import Route
 from sampan.wire.system import AuthConfig, AuthResult
 
@@ -16,7 +16,7 @@ class LoginRouter:
     def routes(self) -> list[Route]:
         return [Route("POST", "/auth", self.log_in)]
 
-    async def log_in(self, call: Call) -> web.Response:
+    async def log_in(self, call: EngineCall) -> web.Response:
         auth = await call.body(AuthConfig)
         token = await self._logins.login(keychain.from_auth_config(auth))
         return call.reply(AuthResult(IdentityToken=token))

@@ -7,7 +7,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from sampan.engine.containers.run.connect import Connections
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.server.routes import Route
 from sampan.wire.filters import Filters
 from sampan.wire.networks import (
@@ -50,32 +50,32 @@ class NetworksRouter:
             Route("POST", "/networks/{id}/disconnect", self.disconnect),
         ]
 
-    async def list(self, call: Call) -> web.Response:
+    async def list(self, call: EngineCall) -> web.Response:
         return call.reply(await self._networks.list(call.filters()))
 
-    async def inspect(self, call: Call) -> web.Response:
+    async def inspect(self, call: EngineCall) -> web.Response:
         found = await self._networks.inspect(
             call.params["id"], scope=call.text("scope"), verbose=call.flag("verbose")
         )
         return call.reply(replace(found, Status=None) if call.version < STATUS_SINCE else found)
 
-    async def create(self, call: Call) -> web.Response:
+    async def create(self, call: EngineCall) -> web.Response:
         created = await self._networks.create(await call.body(NetworkCreate))
         return call.reply(created, status=201)
 
-    async def remove(self, call: Call) -> web.Response:
+    async def remove(self, call: EngineCall) -> web.Response:
         await self._networks.remove(call.params["id"])
         return call.empty()
 
-    async def connect(self, call: Call) -> web.Response:
+    async def connect(self, call: EngineCall) -> web.Response:
         request = await call.body(NetworkConnect)
         await self._connector.connect(call.params["id"], request.Container, request.EndpointConfig)
         return call.empty(200)
 
-    async def disconnect(self, call: Call) -> web.Response:
+    async def disconnect(self, call: EngineCall) -> web.Response:
         request = await call.body(NetworkDisconnect)
         await self._connector.disconnect(call.params["id"], request.Container, force=request.Force)
         return call.empty(200)
 
-    async def prune(self, call: Call) -> web.Response:
+    async def prune(self, call: EngineCall) -> web.Response:
         return call.reply(await self._networks.prune(call.filters()))

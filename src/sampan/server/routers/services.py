@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 
 from sampan.server import streams
-from sampan.server.call import Call
-from sampan.server.hijack import content_type
-from sampan.server.routers.container_io import moment_ns, tail
+from sampan.server.call import EngineCall
+from sampan.server.hijack import choose_content_type
+from sampan.server.routers.container_io import parse_tail, read_moment_ns
 from sampan.server.routers.swarm import Swarm, read_version
 from sampan.server.routes import Route
 from sampan.wire.services import ServiceSpec
@@ -35,22 +35,22 @@ class ServicesRouter:
             Route("GET", "/tasks/{id}/logs", self.send_task_logs),
         ]
 
-    async def list(self, call: Call) -> web.Response:
+    async def list(self, call: EngineCall) -> web.Response:
         services = self._swarm.control.services
         return call.reply(services.list(call.filters(), status=call.flag("status")))
 
-    async def create(self, call: Call) -> web.Response:
+    async def create(self, call: EngineCall) -> web.Response:
         spec = await call.body(ServiceSpec)
         auth = call.request.headers.get("X-Registry-Auth", "")
         created = await self._swarm.control.services.create(spec, registry_auth=auth)
         return call.reply(created, status=201)
 
-    async def inspect(self, call: Call) -> web.Response:
+    async def inspect(self, call: EngineCall) -> web.Response:
         services = self._swarm.control.services
         defaults = call.flag("insertDefaults")
         return call.reply(services.inspect(call.params["id"], insert_defaults=defaults))
 
-    async def update(self, call: Call) -> web.Response:
+    async def update(self, call: EngineCall) -> web.Response:
         spec = await call.body(ServiceSpec)
         updated = await self._swarm.control.services.update(
             call.params["id"],
@@ -62,37 +62,39 @@ class ServicesRouter:
         )
         return call.reply(updated)
 
-    async def rebalance(self, call: Call) -> web.Response:
+    async def rebalance(self, call: EngineCall) -> web.Response:
         return call.reply(await self._swarm.control.services.rebalance(call.params["id"]))
 
-    async def remove(self, call: Call) -> web.Response:
+    async def remove(self, call: EngineCall) -> web.Response:
         await self._swarm.control.services.remove(call.params["id"])
         return call.empty(200)
 
-    async def list_tasks(self, call: Call) -> web.Response:
+    async def list_tasks(self, call: EngineCall) -> web.Response:
         return call.reply(self._swarm.control.tasks.list(call.filters()))
 
-    async def inspect_task(self, call: Call) -> web.Response:
+    async def inspect_task(self, call: EngineCall) -> web.Response:
         return call.reply(self._swarm.control.tasks.inspect(call.params["id"]))
 
-    async def send_logs(self, call: Call) -> web.StreamResponse:
+    async def send_logs(self, call: EngineCall) -> web.StreamResponse:
         opened = self._swarm.control.logs.of_service(call.params["id"], _read_log_request(call))
         return await _stream_logs(call, *opened)
 
-    async def send_task_logs(self, call: Call) -> web.StreamResponse:
+    async def send_task_logs(self, call: EngineCall) -> web.StreamResponse:
         opened = self._swarm.control.logs.of_task(call.params["id"], _read_log_request(call))
         return await _stream_logs(call, *opened)
 
 
 async def _stream_logs(
-    call: Call,
+    call: EngineCall,
     is_raw: bool,
     chunks: AsyncIterator[bytes],
 ) -> web.StreamResponse:
-    return await streams.raw(call, chunks, content_type(call, tty=is_raw), at_once=True)
+    return await streams.send_bytes(
+        call, chunks, choose_content_type(call, tty=is_raw), at_once=True
+    )
 
 
-def _read_log_request(call: Call) -> "LogRequest":
+def _read_log_request(call: EngineCall) -> "LogRequest":
     from sampan.swarm.control.logs import LogRequest
     from sampan.swarm.messages import LogOptions
 
@@ -100,8 +102,8 @@ def _read_log_request(call: Call) -> "LogRequest":
         stdout=call.flag("stdout"),
         stderr=call.flag("stderr"),
         follow=call.flag("follow"),
-        tail=tail(call.text("tail")),
-        since_ns=moment_ns(call, "since"),
-        until_ns=moment_ns(call, "until"),
+        tail=parse_tail(call.text("tail")),
+        since_ns=read_moment_ns(call, "since"),
+        until_ns=read_moment_ns(call, "until"),
     )
     return LogRequest(options, timestamps=call.flag("timestamps"), details=call.flag("details"))

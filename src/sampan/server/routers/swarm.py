@@ -8,7 +8,7 @@ from aiohttp import web
 
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import replace
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.server.routes import Handler, Route
 from sampan.wire.swarm import NodeSpec, SwarmSpec
 from sampan.wire.swarm_views import InitRequest, JoinRequest, UnlockKey
@@ -48,21 +48,21 @@ class SwarmRouter:
             Route("DELETE", "/nodes/{id}", self.remove_node),
         ]
 
-    async def inspect(self, call: Call) -> web.Response:
+    async def inspect(self, call: EngineCall) -> web.Response:
         return call.reply(self._swarm.control.cluster.inspect())
 
-    async def init(self, call: Call) -> web.Response:
+    async def init(self, call: EngineCall) -> web.Response:
         return call.reply(await self._swarm.init(await call.body(InitRequest)))
 
-    async def join(self, call: Call) -> web.Response:
+    async def join(self, call: EngineCall) -> web.Response:
         await self._swarm.join(await call.body(JoinRequest))
         return call.empty(200)
 
-    async def leave(self, call: Call) -> web.Response:
+    async def leave(self, call: EngineCall) -> web.Response:
         await self._swarm.leave(force=call.flag("force"))
         return call.empty(200)
 
-    async def update(self, call: Call) -> web.Response:
+    async def update(self, call: EngineCall) -> web.Response:
         spec = await call.body(SwarmSpec)
         version = read_version(call, "swarm")
         await self._swarm.control.cluster.update(
@@ -74,32 +74,32 @@ class SwarmRouter:
         )
         return call.empty(200)
 
-    async def show_unlock_key(self, call: Call) -> web.Response:
+    async def show_unlock_key(self, call: EngineCall) -> web.Response:
         return call.reply(self._swarm.control.cluster.unlock_key())
 
-    async def unlock(self, call: Call) -> web.Response:
+    async def unlock(self, call: EngineCall) -> web.Response:
         request = await call.body(UnlockKey)
         await self._swarm.unlock(request.UnlockKey)
         return call.empty(200)
 
-    async def list_nodes(self, call: Call) -> web.Response:
+    async def list_nodes(self, call: EngineCall) -> web.Response:
         return call.reply(self._swarm.control.nodes.list(call.filters()))
 
-    async def inspect_node(self, call: Call) -> web.Response:
+    async def inspect_node(self, call: EngineCall) -> web.Response:
         return call.reply(self._swarm.control.nodes.inspect(call.params["id"]))
 
-    async def update_node(self, call: Call) -> web.Response:
+    async def update_node(self, call: EngineCall) -> web.Response:
         spec = await call.body(NodeSpec)
         version = read_version(call, "node")
         await self._swarm.control.nodes.update(call.params["id"], version, spec)
         return call.empty(200)
 
-    async def remove_node(self, call: Call) -> web.Response:
+    async def remove_node(self, call: EngineCall) -> web.Response:
         await self._swarm.control.nodes.remove(call.params["id"], force=call.flag("force"))
         return call.empty(200)
 
 
-def read_version(call: Call, kind: str) -> int:
+def read_version(call: EngineCall, kind: str) -> int:
     """Return the version of the object that an update was made from. Raises InvalidArgument."""
     text = call.text("version")
     if not text.isascii() or not text.isdecimal():
@@ -113,7 +113,7 @@ def read_version(call: Call, kind: str) -> int:
 def refresh_before(refresh: Callable[[], Awaitable[None]], routes: Iterable[Route]) -> list[Route]:
     """Return routes that call `refresh` first, to see changes just made through other managers."""
 
-    async def handle(handler: Handler, call: Call) -> web.StreamResponse:
+    async def handle(handler: Handler, call: EngineCall) -> web.StreamResponse:
         await refresh()
         return await handler(call)
 

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 
 from sampan.errors import InvalidArgument
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.server.routers.swarm import Swarm
 from sampan.server.routes import Route
 from sampan.wire.swarm import ConfigSpec, SecretSpec
@@ -32,21 +32,21 @@ class SwarmFilesRouter:
             Route("POST", "/configs/{id}/update", self.update_config),
         ]
 
-    async def list_secrets(self, call: Call) -> web.Response:
+    async def list_secrets(self, call: EngineCall) -> web.Response:
         return call.reply(self._swarm.control.secrets.list(call.filters()))
 
-    async def create_secret(self, call: Call) -> web.Response:
+    async def create_secret(self, call: EngineCall) -> web.Response:
         spec = await call.body(SecretSpec)
         return call.reply(await self._swarm.control.secrets.create(spec), status=201)
 
-    async def inspect_secret(self, call: Call) -> web.Response:
+    async def inspect_secret(self, call: EngineCall) -> web.Response:
         return call.reply(self._swarm.control.secrets.inspect(call.params["id"]))
 
-    async def remove_secret(self, call: Call) -> web.Response:
+    async def remove_secret(self, call: EngineCall) -> web.Response:
         await self._swarm.control.secrets.remove(call.params["id"])
         return call.empty()
 
-    async def update_secret(self, call: Call) -> web.Response:
+    async def update_secret(self, call: EngineCall) -> web.Response:
         spec = await call.body(SecretSpec)
         version = _read_version(call, "secret")
         await self._swarm.control.secrets.update(
@@ -54,21 +54,21 @@ class SwarmFilesRouter:
         )
         return call.empty(200)
 
-    async def list_configs(self, call: Call) -> web.Response:
+    async def list_configs(self, call: EngineCall) -> web.Response:
         return call.reply(self._swarm.control.configs.list(call.filters()))
 
-    async def create_config(self, call: Call) -> web.Response:
+    async def create_config(self, call: EngineCall) -> web.Response:
         spec = await call.body(ConfigSpec)
         return call.reply(await self._swarm.control.configs.create(spec), status=201)
 
-    async def inspect_config(self, call: Call) -> web.Response:
+    async def inspect_config(self, call: EngineCall) -> web.Response:
         return call.reply(self._swarm.control.configs.inspect(call.params["id"]))
 
-    async def remove_config(self, call: Call) -> web.Response:
+    async def remove_config(self, call: EngineCall) -> web.Response:
         await self._swarm.control.configs.remove(call.params["id"])
         return call.empty()
 
-    async def update_config(self, call: Call) -> web.Response:
+    async def update_config(self, call: EngineCall) -> web.Response:
         spec = await call.body(ConfigSpec)
         version = _read_version(call, "config")
         await self._swarm.control.configs.update(
@@ -77,14 +77,14 @@ class SwarmFilesRouter:
         return call.empty(200)
 
 
-def _read_edition_request(call: Call) -> "Asked":
+def _read_edition_request(call: EngineCall) -> "Asked":
     """Read our own parameters: `content` (new, previous), `then` (a signal, restart, nothing)."""
     from sampan.swarm.control.editions import Asked
 
     return Asked(content=call.text("content"), reaction=call.text("then"))
 
 
-def _read_version(call: Call, kind: str) -> int:
+def _read_version(call: EngineCall, kind: str) -> int:
     text = call.text("version")
     if not text.isdecimal():
         raise InvalidArgument(f"invalid {kind} version")

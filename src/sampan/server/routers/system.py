@@ -6,7 +6,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from sampan.engine.info import SystemInfo
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.server.routes import Route
 from sampan.wire.codec import to_plain
 
@@ -40,7 +40,7 @@ class SystemRouter:
             Route("GET", "/info", self.show_info),
         ]
 
-    async def ping(self, call: Call) -> web.Response:
+    async def ping(self, call: EngineCall) -> web.Response:
         body = b"OK"
         if call.request.method == "HEAD":
             body = b""
@@ -56,10 +56,10 @@ class SystemRouter:
             return swarm.LocalNodeState
         return "active/manager" if swarm.ControlAvailable else "active/worker"
 
-    async def show_version(self, call: Call) -> web.Response:
+    async def show_version(self, call: EngineCall) -> web.Response:
         return call.reply(self._system.version())
 
-    async def show_info(self, call: Call) -> web.Response:
+    async def show_info(self, call: EngineCall) -> web.Response:
         found = self._system.info()
         warnings = [*(found.Warnings or ()), *(found.Swarm.Warnings or ())]
         shown = to_plain(replace(found, Warnings=warnings or None))

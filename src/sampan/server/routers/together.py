@@ -18,34 +18,34 @@ from aiohttp import web
 from sampan.engine.containers.run.together import News, Together, Wanted
 from sampan.lib.dataclass import dataclass
 from sampan.server import streams
-from sampan.server.call import JSON, Call
-from sampan.server.errors import expected, status_of, text_of
-from sampan.server.old_creation import adapt, port_warnings
+from sampan.server.call import JSON, EngineCall
+from sampan.server.errors import convert_error, describe_error, find_status
+from sampan.server.old_creation import adapt_request, list_port_warnings
 from sampan.server.routes import Route
 from sampan.wire import codec
 from sampan.wire.together import BringUpRequest, WantedContainer
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class TogetherRouter:
+class BatchRouter:
     together: Together
 
     def routes(self) -> list[Route]:
         return [Route("POST", "/sampan/containers", self.bring_up)]
 
-    async def bring_up(self, call: Call) -> web.StreamResponse:
+    async def bring_up(self, call: EngineCall) -> web.StreamResponse:
         request = await call.body(BringUpRequest)
         wanted = [_read_container(call, one) for one in request.Containers]
-        return await streams.raw(call, _encode_reports(self.together.bring_up(wanted)), JSON)
+        return await streams.send_bytes(call, _encode_reports(self.together.bring_up(wanted)), JSON)
 
 
-def _read_container(call: Call, wanted: WantedContainer) -> Wanted:
+def _read_container(call: EngineCall, wanted: WantedContainer) -> Wanted:
     return Wanted(
         name=wanted.Name,
-        request=adapt(wanted.Config, call.answers),
+        request=adapt_request(wanted.Config, call.answers),
         platform=wanted.Platform,
         after=frozenset(wanted.After or ()),
-        warnings=port_warnings(wanted.Config, call.version),
+        warnings=list_port_warnings(wanted.Config, call.version),
     )
 
 
@@ -61,6 +61,6 @@ def _describe(news: News) -> dict[str, Any]:
     if news.created is not None:
         return {"Id": news.created.id, "Warnings": news.created.warnings}
     if news.failure is not None:
-        failure = expected(news.failure, what=f"bring up {news.name}")
-        return {"Error": {"Status": status_of(failure), "Message": text_of(failure)}}
+        failure = convert_error(news.failure, what=f"bring up {news.name}")
+        return {"Error": {"Status": find_status(failure), "Message": describe_error(failure)}}
     return {"Started": True}

@@ -12,7 +12,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.oci.platform import Platform
 from sampan.server import streams
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.server.outlet import SocketOutlet
 from sampan.server.routes import Route
 
@@ -44,7 +44,7 @@ class TransfersRouter:
             Route("POST", "/images/{name:.*}/push", self.push),
         ]
 
-    async def create(self, call: Call) -> web.StreamResponse:
+    async def create(self, call: EngineCall) -> web.StreamResponse:
         name, source = call.text("fromImage"), call.text("fromSrc")
         if name:
             items = self.puller.pull(
@@ -53,7 +53,7 @@ class TransfersRouter:
                 platform=call.platform(),
                 credentials=call.credentials(),
             )
-            return await streams.progress(call, items)
+            return await streams.send_progress(call, items)
         if not source:
             raise InvalidArgument("fromImage or fromSrc is needed")
         choices: _ImportChoices = {
@@ -67,16 +67,16 @@ class TransfersRouter:
             items = self.importer.import_(call.chunks(), **choices)
         else:
             items = self.importer.import_url(source, **choices)
-        return await streams.progress(call, items)
+        return await streams.send_progress(call, items)
 
-    async def push(self, call: Call) -> web.StreamResponse:
+    async def push(self, call: EngineCall) -> web.StreamResponse:
         name, tag = call.params["name"], call.text("tag")
         items = self.pusher.push(
             name, tag=tag, platform=call.platform(), credentials=call.credentials()
         )
-        return await streams.progress(call, items)
+        return await streams.send_progress(call, items)
 
-    async def load(self, call: Call) -> web.StreamResponse:
+    async def load(self, call: EngineCall) -> web.StreamResponse:
         # Quiet unless told otherwise, whatever the API's documents say: docker-py counts on an
         # answer that begins when the images are there.
         items = self.loader.load(
@@ -84,16 +84,16 @@ class TransfersRouter:
             quiet=call.flag("quiet", default=True),
             platforms=call.every_platform(),
         )
-        return await streams.progress(call, items)
+        return await streams.send_progress(call, items)
 
-    async def save(self, call: Call) -> web.StreamResponse:
+    async def save(self, call: EngineCall) -> web.StreamResponse:
         names = [name for text in call.texts("names") for name in text.split(",")]
         return await self._send_archive(call, names)
 
-    async def save_one(self, call: Call) -> web.StreamResponse:
+    async def save_one(self, call: EngineCall) -> web.StreamResponse:
         return await self._send_archive(call, [call.params["name"]])
 
-    async def _send_archive(self, call: Call, names: Sequence[str]) -> web.StreamResponse:
+    async def _send_archive(self, call: EngineCall, names: Sequence[str]) -> web.StreamResponse:
         outlet = SocketOutlet(call)
         chunks = self.saver.save(names, call.every_platform(), outlet)
-        return await streams.raw(call, chunks, TAR, outlet=outlet)
+        return await streams.send_bytes(call, chunks, TAR, outlet=outlet)

@@ -7,7 +7,7 @@ The list of plugins is empty, and no plugin is found by name, in dockerd's words
 from aiohttp import web
 
 from sampan.errors import NotFound, Unsupported
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.server.routes import Route
 
 ENDPOINTS = (
@@ -31,16 +31,16 @@ def make_refusals() -> list[Route]:
     ]
 
 
-async def _list_plugins(call: Call) -> web.Response:
+async def _list_plugins(call: EngineCall) -> web.Response:
     return call.reply([])
 
 
-async def _miss_plugin(call: Call) -> web.Response:
+async def _miss_plugin(call: EngineCall) -> web.Response:
     raise NotFound(f'plugin "{call.params["name"]}" not found')
 
 
 def _make_refusal(method: str, template: str, feature: str) -> Route:
-    async def refuse(call: Call) -> web.StreamResponse:
+    async def refuse(call: EngineCall) -> web.StreamResponse:
         message = f"{method} {template} is not supported by this engine"
         raise Unsupported(message, hint=f"it has no {feature}")
 

@@ -6,7 +6,7 @@ from aiohttp import web
 
 from sampan.engine.volumes import Volumes
 from sampan.errors import Unavailable, Unsupported
-from sampan.server.call import Call
+from sampan.server.call import EngineCall
 from sampan.server.routes import Route
 from sampan.wire.filters import Filters
 from sampan.wire.versions import ApiVersion
@@ -49,32 +49,32 @@ class VolumesRouter:
             Route("DELETE", "/volumes/{name:.*}", self.remove),
         ]
 
-    async def list(self, call: Call) -> web.Response:
+    async def list(self, call: EngineCall) -> web.Response:
         return call.reply(await self._volumes.list(call.filters()))
 
-    async def create(self, call: Call) -> web.Response:
+    async def create(self, call: EngineCall) -> web.Response:
         wanted = await call.body(VolumeCreate)
         if wanted.ClusterVolumeSpec is not None and call.version >= CLUSTER_VOLUMES_SINCE:
             raise ClusterVolumeAsked
         created = await self._volumes.create(wanted)
         return call.reply(created, status=201)
 
-    async def inspect(self, call: Call) -> web.Response:
+    async def inspect(self, call: EngineCall) -> web.Response:
         return call.reply(await self._volumes.inspect(call.params["name"]))
 
-    async def send(self, call: Call) -> web.Response:
+    async def send(self, call: EngineCall) -> web.Response:
         """Copy a volume to another node, and answer when it is there. Docker lacks this route."""
         node = await self._sending.send(call.params["name"], call.text("node"))
         return call.reply(VolumeSent(Node=node))
 
-    async def update(self, call: Call) -> web.Response:
+    async def update(self, call: EngineCall) -> web.Response:
         raise NoClusterVolumes
 
-    async def remove(self, call: Call) -> web.Response:
+    async def remove(self, call: EngineCall) -> web.Response:
         await self._volumes.remove(call.params["name"], force=call.flag("force"))
         return call.empty()
 
-    async def prune(self, call: Call) -> web.Response:
+    async def prune(self, call: EngineCall) -> web.Response:
         filters = call.filters()
         if call.version < ANONYMOUS_ONLY_SINCE and "all" not in filters:
             filters = Filters({**filters.values, "all": ("true",)})

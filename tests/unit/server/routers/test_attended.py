@@ -8,7 +8,7 @@ import pytest
 from sampan.engine.containers.create.create import Created
 from sampan.engine.containers.live import Outcome
 from sampan.errors import Conflict, NotFound
-from sampan.server.routers.attended import AttendedRouter
+from sampan.server.routers.attended import RunRouter
 
 SEVEN = Outcome(7)
 HEAD = "POST /sampan/run?stdout=1&stderr=1&name=web"
@@ -58,7 +58,7 @@ def frames(body: bytes):
 
 
 async def ask(served, run, head=HEAD):
-    async with served(AttendedRouter(attendance=run).routes()) as client:
+    async with served(RunRouter(attendance=run).routes()) as client:
         return await client.ask(head, b'{"Image": "busybox"}', Upgrade="tcp")
 
 

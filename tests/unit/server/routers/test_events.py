@@ -5,7 +5,7 @@ import json
 import pytest
 
 from sampan.engine.events import Event, EventLog
-from sampan.server.routers.events import EventsRouter, encode, matches
+from sampan.server.routers.events import EventsRouter, encode, matches_filters
 from sampan.wire.filters import Filters
 
 START = Event(
@@ -39,7 +39,7 @@ PULL = Event("image", "pull", "busybox:1", {"name": "busybox"})
     ],
 )
 def test_filters(event, key, value, passes):
-    assert matches(event, Filters({key: (value,)})) is passes
+    assert matches_filters(event, Filters({key: (value,)})) is passes
 
 
 def test_container_events_repeat_the_old_fields():

@@ -3,9 +3,9 @@ import json
 from sampan.engine.containers.record import State
 from sampan.engine.containers.views.rows import Row
 from sampan.lib.dataclass import replace
-from sampan.server.routers.inspection import KeptRows
+from sampan.server.routers.inspection import RowCache
 from sampan.wire import codec
-from sampan.wire.container_views import summary_for
+from sampan.wire.container_views import adapt_summary
 from unit.engine.containers.samples import container
 
 
@@ -24,7 +24,7 @@ def test_a_row_is_made_once_for_as_long_as_nothing_of_it_changes():
         made.append(summary.Id)
         return summary
 
-    kept, one, two = KeptRows(shape), container("one"), container("two")
+    kept, one, two = RowCache(shape), container("one"), container("two")
     first = shown(kept, row(one), row(two))
     assert shown(kept, row(one), row(two)) == first
     assert made == [one.id, two.id]
@@ -34,7 +34,7 @@ def test_a_row_is_made_once_for_as_long_as_nothing_of_it_changes():
 
 
 def test_whatever_changes_is_shown():
-    kept, record = KeptRows(), container("one")
+    kept, record = RowCache(), container("one")
     assert shown(kept, row(record))[0]["State"] == "created"
     record = replace(record, state=State(pid=5, started_ns=1))
     for changed, member, value in [
@@ -47,5 +47,5 @@ def test_whatever_changes_is_shown():
 
 
 def test_rows_have_the_shape_of_the_api_version():
-    assert "Health" in shown(KeptRows(), row(container("one")))[0]
-    assert "Health" not in shown(KeptRows(summary_for), row(container("one")))[0]
+    assert "Health" in shown(RowCache(), row(container("one")))[0]
+    assert "Health" not in shown(RowCache(adapt_summary), row(container("one")))[0]

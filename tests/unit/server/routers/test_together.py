@@ -5,7 +5,7 @@ import json
 from sampan.engine.containers.create.create import Created
 from sampan.engine.containers.run.together import News
 from sampan.errors import Conflict, NotFound
-from sampan.server.routers.together import TogetherRouter
+from sampan.server.routers.together import BatchRouter
 
 BODY = {"Containers": [{"Name": "web", "After": [], "Config": {"Image": "busybox"}}]}
 
@@ -25,7 +25,7 @@ class Engine:
 
 async def ask(served, *news):
     engine = Engine(news)
-    async with served(TogetherRouter(together=engine).routes()) as client:
+    async with served(BatchRouter(together=engine).routes()) as client:
         return engine, await client.ask("POST /sampan/containers", json.dumps(BODY).encode())
 
 
