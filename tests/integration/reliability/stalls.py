@@ -57,7 +57,7 @@ class Bench:
         files, kib = descriptors(pid) + SPARE_DESCRIPTORS, memory_kib(pid)
         with contextmanager(stall)() as count:
             if self.judges:
-                eventually(lambda: _is_quiet(pid), PATIENCE_S / 4)  # until all buffers are full
+                eventually(lambda: _is_quiet(pid), PATIENCE_S)  # until all buffers are full
             each_kib = (memory_kib(pid) - kib) // count
             ratios = {what: self._compare(name, what) for what in self.probes}
         shown = ", ".join(f"{what} {ratio:.1f}" for what, ratio in ratios.items())
@@ -88,10 +88,13 @@ class Bench:
 
 
 def _is_quiet(pid: int) -> bool:
-    """Return whether the process takes next to no processor time for a second."""
+    """Return whether the process takes next to no processor time for a second, nor wants any."""
     before = _ticks(pid)
     time.sleep(1)
-    return _ticks(pid) - before <= 2
+    with suppress(OSError):  # a thread has just ended
+        states = [_read_stat(thread)[0] for thread in Path(f"/proc/{pid}/task").iterdir()]
+        return _ticks(pid) - before <= 2 and "R" not in states
+    return False
 
 
 def _time(probe: Callable[[], object]) -> float:
@@ -101,7 +104,11 @@ def _time(probe: Callable[[], object]) -> float:
 
 
 def _ticks(pid: int) -> int:
-    return sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]))
+    return sum(map(int, _read_stat(Path(f"/proc/{pid}"))[11:13]))
+
+
+def _read_stat(task: Path) -> list[str]:
+    return (task / "stat").read_text().rpartition(")")[2].split()
 
 
 def request(line: str, body: bytes = b"", *headers: str) -> bytes:
