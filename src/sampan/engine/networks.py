@@ -63,7 +63,8 @@ class Networks:
         defaults = self.service.default_options(_driver(request))
         network = await self.service.create(_spec(request, defaults))
         self._publish("create", network)
-        return NetworkCreated(Id=network.id)
+        warnings = await self.service.list_warnings(network)
+        return NetworkCreated(Id=network.id, Warning="; ".join(warnings))
 
     async def inspect(self, text: str, *, scope: str = "", verbose: bool = False) -> NetworkView:
         network = await self.service.get(text)

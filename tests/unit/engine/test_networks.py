@@ -24,6 +24,9 @@ class Service:
         self.specs.append(spec)
         return Network("id", spec.name, "bridge", 5)
 
+    async def list_warnings(self, network):
+        return [f"{network.name} overlaps"]
+
     async def list(self):
         return self.networks
 
@@ -81,6 +84,10 @@ async def test_every_field_of_a_request_counts():
         await networks(service).create(NetworkCreate(Name="n", Options={OPTION_ENABLE_IPV6: "x"}))
     with pytest.raises(Denied, match='scope "global"'):
         await networks(service).create(NetworkCreate(Name="n", Scope="global"))
+
+
+async def test_the_answer_to_create_carries_the_warnings():
+    assert (await networks(Service()).create(NetworkCreate(Name="n"))).Warning == "n overlaps"
 
 
 def test_ipv4_subnets_are_shown_first():

@@ -89,6 +89,8 @@ def run(context: Context, flags: Flags, names: list[str]) -> int:
         if flags.given(f"ipv{version}"):
             body[f"EnableIPv{version}"] = flags.on(f"ipv{version}")
     answer = context.client.post("/networks/create", body=body)
+    if warning := answer.get("Warning"):
+        context.err(f"WARNING: {warning}\n")
     context.out(f"{answer['Id']}\n")
     return 0
 
