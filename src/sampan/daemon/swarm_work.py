@@ -43,12 +43,7 @@ from sampan.swarm.image_sources import ImageSources
 from sampan.swarm.leader import Routine, SwarmComponent
 from sampan.swarm.messages import LogLine, LogOptions
 from sampan.swarm.model import Node, Task
-from sampan.swarm.node.duties import (
-    AgentContext,
-    Duties,
-    ManagerContext,
-    ManagerSide,
-)
+from sampan.swarm.node.duties import AgentContext, Duties, ManagerContext, ManagerSide
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Store
 from sampan.swarm.volume_places import VolumePlaces

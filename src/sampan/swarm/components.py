@@ -17,12 +17,7 @@ from sampan.swarm.orchestrator.autoscaler import Autoscaler
 from sampan.swarm.orchestrator.enforcer import ConstraintEnforcer
 from sampan.swarm.orchestrator.global_ import GlobalServices
 from sampan.swarm.orchestrator.jobs import Jobs
-from sampan.swarm.orchestrator.reaper import (
-    HistoryReaper,
-    OrphanReaper,
-    ServiceRemoval,
-    TaskReaper,
-)
+from sampan.swarm.orchestrator.reaper import HistoryReaper, OrphanReaper, ServiceRemoval, TaskReaper
 from sampan.swarm.orchestrator.rebalance import Rebalancer
 from sampan.swarm.orchestrator.replicated import ReplicatedServices
 from sampan.swarm.orchestrator.restart import Restarter

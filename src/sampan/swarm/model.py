@@ -23,13 +23,7 @@ import msgspec
 
 from sampan.swarm.states import NodeState, TaskState
 from sampan.wire.networks import IPAMView
-from sampan.wire.services import (
-    GenericResource,
-    PortConfig,
-    ResourceAmounts,
-    ServiceSpec,
-    TaskSpec,
-)
+from sampan.wire.services import GenericResource, PortConfig, ResourceAmounts, ServiceSpec, TaskSpec
 from sampan.wire.swarm import ConfigSpec, NodeSpec, SecretSpec, SwarmSpec
 
 ALPHABET = "0123456789abcdefghijklmnopqrstuvwxyz"

@@ -99,7 +99,8 @@ def _parse_scaling(spec: ServiceSpec) -> Scaling | None:
     if requests and any(each.Target == "host" for each in list_networks(spec)):
         raise InvalidArgument(f"{REQUESTS}: connections in the host's network aren't one task's")
     calm_ns = _parse_duration(CALM, labels[CALM]) if labels.get(CALM) else CALM_NS
-    return Scaling(least=least, most=most, cpu=cpu, calm_ns=calm_ns, requests=requests)
+    limits = spec.TaskTemplate.Resources.Limits if spec.TaskTemplate.Resources else None
+    return Scaling(least, most, cpu, calm_ns, requests, bool(limits and limits.NanoCPUs))
 
 
 def _parse_number(key: str, text: str) -> int:

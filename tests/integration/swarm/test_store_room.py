@@ -133,45 +133,39 @@ async def is_kept(client, revision):
     return True
 
 
-def test_what_only_sampan_uses_is_compacted_to_the_last_minutes(endpoint):
-    async def test():
-        async with opened(endpoint) as (client, clock, keeper):
-            first = await put(client, "/own/x", 3)
-            await keeper.look()
-            assert await is_kept(client, first)
-            clock.now += KEPT_S
-            last = await put(client, "/own/x")
-            await keeper.look()
-            assert not await is_kept(client, first)
-            assert await is_kept(client, last - 1)
-            await keeper.look()  # and again: it was done already
-            assert not keeper.warnings
-
-    asyncio.run(test())
+async def test_what_only_sampan_uses_is_compacted_to_the_last_minutes(endpoint):
+    async with opened(endpoint) as (client, clock, keeper):
+        first = await put(client, "/own/x", 3)
+        await keeper.look()
+        assert await is_kept(client, first)
+        clock.now += KEPT_S
+        last = await put(client, "/own/x")
+        await keeper.look()
+        assert not await is_kept(client, first)
+        assert await is_kept(client, last - 1)
+        await keeper.look()  # and again: it was done already
+        assert not keeper.warnings
 
 
-def test_what_others_use_is_left_while_there_is_room(endpoint):
-    async def test():
-        async with opened(endpoint) as (client, clock, keeper):
-            first = await put(client, "/others/y")
-            await keeper.look()
-            clock.now += 9 * KEPT_FOR_OTHERS_S
-            await keeper.look()
-            assert await is_kept(client, first)
-            assert not keeper.warnings
-            await fill_to(client, quota.EARLY)
-            await keeper.look()
-            assert await is_kept(client, first)
-            assert "others use it as well" in keeper.warnings[0]
-            await fill_to(client, quota.SCARCE)
-            clock.now += KEPT_FOR_OTHERS_S
-            await keeper.look()
-            assert not await is_kept(client, first), "before nobody can write any more"
-
-    asyncio.run(test())
+async def test_what_others_use_is_left_while_there_is_room(endpoint):
+    async with opened(endpoint) as (client, clock, keeper):
+        first = await put(client, "/others/y")
+        await keeper.look()
+        clock.now += 9 * KEPT_FOR_OTHERS_S
+        await keeper.look()
+        assert await is_kept(client, first)
+        assert not keeper.warnings
+        await fill_to(client, quota.EARLY)
+        await keeper.look()
+        assert await is_kept(client, first)
+        assert "others use it as well" in keeper.warnings[0]
+        await fill_to(client, quota.SCARCE)
+        clock.now += KEPT_FOR_OTHERS_S
+        await keeper.look()
+        assert not await is_kept(client, first), "before nobody can write any more"
 
 
-def test_a_user_who_may_not_defragment_says_who_must(endpoint):
+async def test_a_user_who_may_not_defragment_says_who_must(endpoint):
     etcdctl(endpoint, "user", "add", "root:r")
     for line in (
         "user grant-role root root",
@@ -183,20 +177,17 @@ def test_a_user_who_may_not_defragment_says_who_must(endpoint):
     ):
         etcdctl(endpoint, *line.split())
 
-    async def test():
-        client = EtcdClient([endpoint], login=Login("sampan", lambda: "ahoy"))
-        keeper = Upkeep([client], "/own/", Clock())
-        try:
-            await put(client, "/own/x")
-            assert not await keeper.look()
-            with pytest.raises(EtcdRefused, match="space exceeded"):
-                await put(client, "/own/x", 20, 400_000)
-            assert await keeper.look()
-            assert "`etcdctl defrag` and `etcdctl alarm disarm`" in keeper.warnings[0]
-            etcdctl(endpoint, "defrag", user="root:r")
-            assert not await keeper.look()
-            await put(client, "/own/x")
-        finally:
-            await client.close()
-
-    asyncio.run(test())
+    client = EtcdClient([endpoint], login=Login("sampan", lambda: "ahoy"))
+    keeper = Upkeep([client], "/own/", Clock())
+    try:
+        await put(client, "/own/x")
+        assert not await keeper.look()
+        with pytest.raises(EtcdRefused, match="space exceeded"):
+            await put(client, "/own/x", 20, 400_000)
+        assert await keeper.look()
+        assert "`etcdctl defrag` and `etcdctl alarm disarm`" in keeper.warnings[0]
+        etcdctl(endpoint, "defrag", user="root:r")
+        assert not await keeper.look()
+        await put(client, "/own/x")
+    finally:
+        await client.close()

@@ -1,14 +1,11 @@
-"""Tests of the swarm that are coroutines run in virtual time.
-
-A fixture that needs the running loop returns an async context manager; the test gets its value.
-"""
+"""Tests of the swarm that are coroutines run in virtual time."""
 
 import asyncio
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from inspect import iscoroutinefunction, signature
+from contextlib import asynccontextmanager
 
 import pytest
 
+from simulation.coroutines import call_coroutine_test
 from simulation.swarm import Swarm
 from simulation.virtual import run
 from unit.swarm.agent.fake_node import World
@@ -16,19 +13,7 @@ from unit.swarm.agent.fake_node import World
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem):
-    test = pyfuncitem.obj
-    if not iscoroutinefunction(test):
-        return None
-    run(_call(test, {name: pyfuncitem.funcargs[name] for name in signature(test).parameters}))
-    return True
-
-
-async def _call(test, arguments):
-    async with AsyncExitStack() as stack:
-        for name, value in arguments.items():
-            if isinstance(value, AbstractAsyncContextManager):
-                arguments[name] = await stack.enter_async_context(value)
-        await test(**arguments)
+    return call_coroutine_test(pyfuncitem, run)
 
 
 @pytest.fixture

@@ -30,7 +30,6 @@ def store() -> MemoryStore:
 async def test_a_container_gets_a_task_of_its_node(store: MemoryStore):
     task_id = await AttachmentTasks(store).attach("node1", WANTED)
     task = store.tables.find(Task, task_id)
-    assert task is not None
     assert (task.node_id, task.service_id, task.desired_state) == (
         "node1",
         "",

@@ -31,7 +31,6 @@ async def test_nodes_in_the_network_get_each_other_s_keys():
     states = NetworkStates(store.tables)
     assert states.of("n1")[0].keys == {"192.0.2.1": "one", "192.0.2.2": "two"}
     fits = EncryptionFilter.of(placed(1), store.tables)
-    assert fits is not None
     assert fits.check(NodeInfo(nodes[0]))
     assert not fits.check(NodeInfo(member(4, "")))
     assert EncryptionFilter.of(task("plain"), store.tables) is None

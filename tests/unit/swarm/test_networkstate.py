@@ -22,12 +22,7 @@ from sampan.swarm.networkstate import IngressPort
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, Remove, Update
 from sampan.swarm.store.memory import MemoryStore
-from sampan.wire.services import (
-    NetworkAttachmentConfig,
-    PortConfig,
-    ServiceSpec,
-    TaskSpec,
-)
+from sampan.wire.services import NetworkAttachmentConfig, PortConfig, ServiceSpec, TaskSpec
 from sampan.wire.swarm import NodeSpec
 
 
@@ -212,7 +207,6 @@ Item = TypeVar("Item", Task, Node, Service)
 
 def _changed(store: MemoryStore, item: Item) -> Item:
     found = store.tables.find(type(item), item.id)
-    assert found is not None
     return msgspec.structs.replace(item, version=found.version)
 
 

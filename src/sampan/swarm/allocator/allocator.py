@@ -28,14 +28,7 @@ from sampan.swarm.allocator.endpoints import (
     is_current,
 )
 from sampan.swarm.allocator.ports import Ports
-from sampan.swarm.model import (
-    Network,
-    Node,
-    Object,
-    Service,
-    Task,
-    TaskAttachment,
-)
+from sampan.swarm.model import Network, Node, Object, Service, Task, TaskAttachment
 from sampan.swarm.orchestrator.tasks import is_wanted
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.scheduler.nodeset import holds_place

@@ -10,12 +10,7 @@ from sampan.swarm.model import Network, Node, Service, Task, TaskAttachment
 from sampan.swarm.networkindex import WANTED, is_placed
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.tables import Tables
-from sampan.wire.networks import (
-    NetworkContainer,
-    NetworkPeer,
-    NetworkService,
-    NetworkServiceTask,
-)
+from sampan.wire.networks import NetworkContainer, NetworkPeer, NetworkService, NetworkServiceTask
 
 NO_ADDRESS = "<nil>"  # Docker's: with DNS round robin, and for containers without a service
 NAME_LENGTH = 12

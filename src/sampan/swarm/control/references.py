@@ -14,12 +14,7 @@ from sampan.swarm.control.refusals import FailedPrecondition, NoSuch, Refused
 from sampan.swarm.model import Config, Network, Secret, Service
 from sampan.swarm.orchestrator.policies import has_ingress_ports, list_ports
 from sampan.swarm.store.tables import Tables
-from sampan.wire.services import (
-    NetworkAttachmentConfig,
-    PortConfig,
-    ServiceContainer,
-    ServiceSpec,
-)
+from sampan.wire.services import NetworkAttachmentConfig, PortConfig, ServiceContainer, ServiceSpec
 
 NODE_NETWORKS = frozenset({"host", "bridge"})
 

@@ -22,11 +22,7 @@ from sampan.swarm.membership.documents import (
 from sampan.swarm.model import Manager, Node
 from sampan.swarm.peer.server import ANYONE, PeerCall, PeerRoute
 from sampan.swarm.states import NodeState
-from sampan.swarm.store.interface import (
-    NoQuorum,
-    Store,
-    update_node,
-)
+from sampan.swarm.store.interface import NoQuorum, Store, update_node
 
 LEFT = "the node has left the swarm"
 TURN_S = 20.0  # how long a new manager waits for another one that is just learning

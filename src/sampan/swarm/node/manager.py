@@ -38,13 +38,7 @@ from sampan.swarm.leader import Crew, Leadership, Routine, SwarmComponent
 from sampan.swarm.membership.addresses import split_address
 from sampan.swarm.membership.authority import Authority, describe_issuer
 from sampan.swarm.membership.defaults import make_node
-from sampan.swarm.membership.documents import (
-    JOIN,
-    PROMOTION,
-    ManagerJoin,
-    ManagerJoined,
-    Promotion,
-)
+from sampan.swarm.membership.documents import JOIN, PROMOTION, ManagerJoin, ManagerJoined, Promotion
 from sampan.swarm.membership.external_ca import ExternalSigner
 from sampan.swarm.membership.reachability import Reachability
 from sampan.swarm.membership.roles import Roles

@@ -17,13 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from sampan.lib.clock import Clock
 from sampan.lib.dataclass import dataclass
 from sampan.swarm.model import Node, Service, Task
-from sampan.swarm.orchestrator.policies import (
-    Condition,
-    Mode,
-    get_mode,
-    get_restart_policy,
-    is_job,
-)
+from sampan.swarm.orchestrator.policies import Condition, Mode, get_mode, get_restart_policy, is_job
 from sampan.swarm.orchestrator.starter import TaskStarter
 from sampan.swarm.orchestrator.tasks import (
     DRAIN,

@@ -34,6 +34,7 @@ class Scaling:
     cpu: int
     calm_ns: int
     requests: int = 0
+    has_cpu_limit: bool = False
 
     def clamp(self, count: int) -> int:
         return min(max(count, self.least), self.most)
@@ -59,11 +60,17 @@ def _compute_for_aim(
     scaling: Scaling, count: int, loads: Sequence[int], aim: int, unit: str
 ) -> tuple[int, str]:
     mean = sum(loads) / len(loads)
-    reason = f"{mean:.0f}{unit} for each task, {aim} aimed at"
+    reason = describe_load(scaling, unit, loads)
     if abs(mean / aim - 1) <= NEAR:
         return scaling.clamp(count), reason
     exact = -int(-count * mean / aim // 1)  # rounded up
     return scaling.clamp(min(max(1, exact), 2 * count)), reason
+
+
+def describe_load(scaling: Scaling, unit: str, loads: Sequence[int]) -> str:
+    """Return the tasks' mean load in one unit, beside the aim."""
+    shown = "% of the CPU limit" if unit == CPU and scaling.has_cpu_limit else unit
+    return f"{sum(loads) / len(loads):.0f}{shown} for each task, {scaling.aims[unit]} aimed at"
 
 
 def decide_replicas(

@@ -9,12 +9,7 @@ from typing import Self
 
 from sampan.lib.dataclass import dataclass, field
 from sampan.swarm.model import Task
-from sampan.wire.services import (
-    DiscreteResource,
-    GenericResource,
-    NamedResource,
-    ResourceAmounts,
-)
+from sampan.wire.services import DiscreteResource, GenericResource, NamedResource, ResourceAmounts
 
 Piece = tuple[str, str]  # kind and name
 

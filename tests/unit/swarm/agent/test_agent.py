@@ -12,14 +12,7 @@ from sampan.swarm.states import NodeState, TaskState, has_ended
 from sampan.swarm.store.interface import Create, Remove, Update
 from sampan.wire.services import FileTarget, SecretReference
 from sampan.wire.swarm import SecretSpec
-from unit.swarm.agent.fake_node import (
-    Manager,
-    begin,
-    status,
-    task,
-    until,
-    wish,
-)
+from unit.swarm.agent.fake_node import Manager, begin, status, task, until, wish
 
 
 async def test_a_task_goes_its_way_and_waits_where_it_shall(world):

@@ -5,12 +5,7 @@ from sampan.swarm.model import Network, Node, Task, generate_id
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, Remove, StoreAction, StoreEvent
 from sampan.wire.networks import IPAMConfig, IPAMView
-from sampan.wire.services import (
-    EndpointChoice,
-    NetworkAttachmentConfig,
-    PortConfig,
-    TaskSpec,
-)
+from sampan.wire.services import EndpointChoice, NetworkAttachmentConfig, PortConfig, TaskSpec
 from simulation.agents import Behaviour
 from simulation.swarm import Swarm, ingress_port, replace, spec
 

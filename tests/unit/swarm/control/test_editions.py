@@ -7,12 +7,7 @@ import pytest
 from sampan.errors import InvalidArgument, SampanError
 from sampan.swarm.control.editions import ON_UPDATE, Asked, ContentReaction, replace_content
 from sampan.swarm.model import Secret, Service
-from sampan.wire.services import (
-    FileTarget,
-    SecretReference,
-    ServiceContainer,
-    TaskSpec,
-)
+from sampan.wire.services import FileTarget, SecretReference, ServiceContainer, TaskSpec
 from sampan.wire.swarm import ConfigSpec, SecretSpec
 
 

@@ -5,10 +5,7 @@ import base64
 import pytest
 
 from sampan.errors import AlreadyExists, InvalidArgument, SampanError
-from sampan.wire.swarm import (
-    ConfigSpec,
-    SecretSpec,
-)
+from sampan.wire.swarm import ConfigSpec, SecretSpec
 from unit.swarm.control.conftest import shown
 
 RPC = "rpc error: code = InvalidArgument desc = "

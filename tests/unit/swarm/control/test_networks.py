@@ -4,14 +4,7 @@ import pytest
 
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound, Unsupported
 from sampan.swarm.control.networks import VNI_OPTION, view_network
-from sampan.swarm.model import (
-    Service,
-    ServiceEndpoint,
-    Task,
-    TaskAttachment,
-    TaskStatus,
-    VirtualIP,
-)
+from sampan.swarm.model import Service, ServiceEndpoint, Task, TaskAttachment, TaskStatus, VirtualIP
 from sampan.swarm.states import TaskState
 from sampan.wire.networks import (
     ConfigReference,
@@ -20,11 +13,7 @@ from sampan.wire.networks import (
     NetworkContainer,
     NetworkCreate,
 )
-from sampan.wire.services import (
-    NetworkAttachmentConfig,
-    PortConfig,
-    TaskSpec,
-)
+from sampan.wire.services import NetworkAttachmentConfig, PortConfig, TaskSpec
 from unit.swarm.control.conftest import shown, spec
 
 PRECONDITION = "rpc error: code = FailedPrecondition desc = "

@@ -4,17 +4,10 @@ import pytest
 
 from sampan.errors import InvalidArgument, SampanError
 from sampan.swarm.control.nodes import ManagerState
-from sampan.swarm.model import (
-    Manager,
-    Node,
-    NodeDescription,
-    NodeStatus,
-)
+from sampan.swarm.model import Manager, Node, NodeDescription, NodeStatus
 from sampan.swarm.states import NodeState
 from sampan.wire.filters import Filters
-from sampan.wire.swarm import (
-    NodeSpec,
-)
+from sampan.wire.swarm import NodeSpec
 from unit.swarm.control.conftest import shown
 
 PRECONDITION = "rpc error: code = FailedPrecondition desc = "

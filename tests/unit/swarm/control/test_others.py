@@ -8,29 +8,12 @@ from sampan.errors import SampanError
 from sampan.swarm.control.events import make_client_event
 from sampan.swarm.control.logs import LogRequest
 from sampan.swarm.messages import LogLine, LogOptions
-from sampan.swarm.model import (
-    Cluster,
-    Node,
-    NodeDescription,
-    NodeStatus,
-    Service,
-    Task,
-)
+from sampan.swarm.model import Cluster, Node, NodeDescription, NodeStatus, Service, Task
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
-from sampan.wire.services import (
-    ReplicatedMode,
-    ServiceContainer,
-    ServiceMode,
-    TaskSpec,
-)
+from sampan.wire.services import ReplicatedMode, ServiceContainer, ServiceMode, TaskSpec
 from sampan.wire.stdcopy import Demultiplexer
-from sampan.wire.swarm import (
-    CertificateConfig,
-    NodeSpec,
-    OrchestrationConfig,
-    SwarmSpec,
-)
+from sampan.wire.swarm import CertificateConfig, NodeSpec, OrchestrationConfig, SwarmSpec
 from unit.swarm.control.conftest import spec
 
 

@@ -4,9 +4,7 @@ from sampan.errors import InvalidArgument, Unsupported
 from sampan.swarm.control.refusals import OutOfSequence
 from sampan.swarm.model import Service
 from sampan.swarm.store.interface import Update
-from sampan.wire.services import (
-    ServiceMode,
-)
+from sampan.wire.services import ServiceMode
 from unit.swarm.control.conftest import spec
 
 

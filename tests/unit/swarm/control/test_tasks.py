@@ -3,20 +3,10 @@
 import pytest
 
 from sampan.errors import NotFound, SampanError
-from sampan.swarm.model import (
-    ContainerStatus,
-    Network,
-    Service,
-    Task,
-    TaskAttachment,
-    TaskStatus,
-)
+from sampan.swarm.model import ContainerStatus, Network, Service, Task, TaskAttachment, TaskStatus
 from sampan.swarm.states import TaskState
 from sampan.wire.filters import Filters
-from sampan.wire.services import (
-    ServiceContainer,
-    TaskSpec,
-)
+from sampan.wire.services import ServiceContainer, TaskSpec
 from unit.swarm.control.conftest import shown
 
 

@@ -28,15 +28,7 @@ from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Remove, Update
 from sampan.swarm.store.memory import MemoryStore
 from simulation.virtual import NANOS, VirtualClock
-from unit.swarm.agent.fake_node import (
-    Manager,
-    begin,
-    node,
-    status,
-    task,
-    until,
-    wish,
-)
+from unit.swarm.agent.fake_node import Manager, begin, node, status, task, until, wish
 
 
 def new_store() -> MemoryStore:
@@ -99,7 +91,6 @@ async def test_a_node_hears_of_its_own_tasks_and_only_of_changes():
     assert told.take_changes() is None
     await wish(store, "t1", TaskState.SHUTDOWN)
     changes = told.take_changes()
-    assert changes is not None
     assert [each.desired_state for each in changes.tasks] == [TaskState.SHUTDOWN]
     own = store.tables.find(Task, "t1")
     assert own is not None
@@ -107,7 +98,6 @@ async def test_a_node_hears_of_its_own_tasks_and_only_of_changes():
     assert told.take_changes() is None
     await store.apply(Remove(store.tables.find(Task, "t1")))
     changes = told.take_changes()
-    assert changes is not None
     assert changes.removed_tasks == ("t1",)
 
 
@@ -230,7 +220,6 @@ async def test_the_leader_declares_down_what_nobody_has_in_session():
 
     def state(node_id: str) -> NodeState:
         found = store.tables.find(Node, node_id)
-        assert found is not None
         return found.status.state
 
     await asyncio.sleep(14)

@@ -1,12 +1,7 @@
 from sampan.swarm.model import Node
 from sampan.swarm.states import NodeState, TaskState
 from sampan.wire.containers import Empty
-from sampan.wire.services import (
-    PlacementRules,
-    ResourceAmounts,
-    ResourceRequirements,
-    ServiceMode,
-)
+from sampan.wire.services import PlacementRules, ResourceAmounts, ResourceRequirements, ServiceMode
 from simulation.agents import Behaviour
 from simulation.swarm import Swarm, spec
 

@@ -15,6 +15,7 @@ from sampan.swarm.orchestrator.scaling import (
     Scaling,
     compute_replicas,
     decide_replicas,
+    describe_load,
 )
 from sampan.swarm.service_labels import keep_scaled_replicas, set_replicas
 from sampan.swarm.store.interface import Update
@@ -146,3 +147,9 @@ async def test_reports_of_loads_cost_one_look_each_and_no_more_later(swarm):
     before = scaler.planned
     await swarm.pass_s(600)
     assert scaler.planned - before <= 45
+
+
+@pytest.mark.parametrize(("limited", "unit"), [(False, "a processor"), (True, "the CPU limit")])
+def test_a_load_says_what_it_is_a_share_of(limited, unit):
+    wish = Scaling(least=1, most=2, cpu=70, calm_ns=0, has_cpu_limit=limited)
+    assert describe_load(wish, CPU, [40, 46]) == f"43% of {unit} for each task, 70 aimed at"

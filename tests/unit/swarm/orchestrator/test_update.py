@@ -5,12 +5,7 @@ from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.etcd import WriteRefused
 from sampan.swarm.store.interface import Create
 from sampan.wire.containers import Empty
-from sampan.wire.services import (
-    PlacementRules,
-    ServiceMode,
-    TaskRestart,
-    UpdatePolicy,
-)
+from sampan.wire.services import PlacementRules, ServiceMode, TaskRestart, UpdatePolicy
 from simulation.agents import Behaviour
 from simulation.swarm import Swarm, replace, spec
 from simulation.virtual import NANOS, run

@@ -2,12 +2,7 @@ import pytest
 
 from sampan.errors import InvalidArgument
 from sampan.swarm.model import Node, NodeDescription, NodeStatus
-from sampan.swarm.scheduler.constraints import (
-    get_label_value,
-    has_platform,
-    is_node_allowed,
-    parse,
-)
+from sampan.swarm.scheduler.constraints import get_label_value, has_platform, is_node_allowed, parse
 from sampan.wire.services import PlatformSpec
 from sampan.wire.swarm import NodeSpec
 
