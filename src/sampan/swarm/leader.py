@@ -6,6 +6,9 @@ the etcd isn't the managers' own, it is the one that etcd.election chose. Its co
 two managers may believe to lead; that does no harm: every write compares revisions, and tasks that
 both make have the same id (orchestrator/tasks.py).
 
+On a busy machine etcd may miss a question or an election may begin: while no other leader is known,
+the components go on for `grace_s`, since starting them anew throws their work away.
+
 A leader one of whose components can't write anything for a minute hands over to another manager;
 where there is none, its components begin anew.
 """
@@ -116,17 +119,20 @@ class Leadership:
         return self.status.leader if self.status else ""
 
     async def run(self) -> None:
-        crew, led = Crew(), False
+        crew, led, led_at = Crew(), False, 0.0
         try:
             while True:
                 await self._ask()
+                now = asyncio.get_running_loop().time()
+                led_at = now if self.leads else led_at
+                is_unsure = led and not self.leader and now < led_at + self._members.grace_s
                 if self.leads and not led:
                     log.info("this manager leads")
                     crew.start(self._components())
-                elif led and not self.leads:
+                elif led and not self.leads and not is_unsure:
                     log.info("this manager doesn't lead any more")
                     await crew.stop()
-                led = self.leads
+                led = self.leads or is_unsure
                 if led and (stuck := crew.find_stuck()):
                     log.error(fields("giving up the lead: no progress", component=stuck))
                     await crew.stop()

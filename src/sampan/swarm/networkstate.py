@@ -12,7 +12,7 @@ told to become, and nodes. `backends` are addresses that others shall be led to:
 run, shall go on running, and are not on a node that is down (a task with a health check runs once
 it is healthy). So a task that is told to stop leaves names, VIPs and the mesh while it still
 runs. Whoever delivers states and tasks to a node sends the states first, and an agent applies
-them, and waits until all others have (agent/farewells), before it sends the signal to stop.
+them, and waits until all others have (agent/stop_barrier), before it sends the signal to stop.
 
 Own tasks are among the peers: a node tells them by `vtep`, its own data path address.
 """

@@ -1,19 +1,22 @@
 import asyncio
 from collections.abc import Iterable
 
+import pytest
+
+from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.etcd.members import EtcdStatus, LastManager
-from sampan.swarm.leader import STOP_S, STUCK_NS, Leadership
+from sampan.swarm.leader import STOP_S, STUCK_NS, Leadership, Routine
 from sampan.swarm.model import Network, generate_id
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.store.interface import Create, NoQuorum, StoreEvent, Update
 from sampan.swarm.store.memory import MemoryStore
-from simulation.virtual import NANOS, VirtualClock, run
+from simulation.virtual import NANOS, VirtualClock
 
 
 class _Roster:
     """One manager's view of who leads."""
 
-    period_s = 0.1
+    period_s, grace_s = 0.1, 5.0
 
     def __init__(self):
         self.leader = "own"
@@ -36,21 +39,30 @@ class _Deaf:
             await asyncio.Event().wait()
 
 
-def test_a_component_that_does_not_end_is_named_and_the_manager_leads_again(caplog):
-    async def play():
-        roster, begun = _Roster(), []
-        task = asyncio.create_task(Leadership(roster, lambda: [_Deaf(begun)], _refuse).run())
+async def test_a_component_that_does_not_end_is_named_and_the_manager_leads_again(caplog):
+    roster, begun = _Roster(), []
+    task = asyncio.create_task(Leadership(roster, lambda: [_Deaf(begun)], _refuse).run())
+    for roster.leader in ("own", "other", "own"):
         await asyncio.sleep(1)
-        roster.leader = "other"
-        await asyncio.sleep(1)
-        roster.leader = "own"
-        await asyncio.sleep(STOP_S + 1)
-        assert len(begun) == 2
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
-
-    run(play())
+    await asyncio.sleep(STOP_S)
+    assert len(begun) == 2
+    await cancel_all([task])
     assert "swarm component doesn't end component=_Deaf" in caplog.text
+
+
+@pytest.mark.parametrize(("leader", "seconds", "terms"), [("", 3, 1), ("", 7, 2), ("other", 1, 2)])
+async def test_components_outlast_a_short_time_without_a_known_leader(leader, seconds, terms):
+    roster, begun = _Roster(), []
+
+    def begin():
+        begun.append(Routine("idle", asyncio.Event().wait))
+        return begun[-1:]
+
+    task = asyncio.create_task(Leadership(roster, begin, _refuse).run())
+    for roster.leader, pause_s in (("own", 1), (leader, seconds), ("own", 1)):
+        await asyncio.sleep(pause_s)
+    assert len(begun) == terms
+    await cancel_all([task])
 
 
 async def _refuse():
@@ -98,5 +110,4 @@ async def test_a_leader_that_can_write_nothing_gives_up_its_lead():
     await MemoryStore.apply(store, Create(Network(id=generate_id(), name="m")))
     await asyncio.sleep(2 * STUCK_NS / NANOS)
     assert len(handed) == 1
-    task.cancel()
-    await asyncio.gather(task, return_exceptions=True)
+    await cancel_all([task])

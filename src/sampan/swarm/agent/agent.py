@@ -4,7 +4,7 @@
                          beats, reports, log lines upwards
 
 Between sessions, and before the first after a start, tasks go on as they were assigned last. The
-pause grows from nothing to 8 s while no manager can be reached, with jitter, and is short after a
+pause grows from nothing to 2 s while no manager can be reached, with jitter, and is short after a
 session that worked. A manager that says goodbye is left without a pause.
 """
 

@@ -1,6 +1,6 @@
 """A task that shall stop runs on until no node leads anybody to it: its end costs no request.
 
-The manager knows when that is (see dispatcher/settling). Tasks that are told to stop together ask
+The manager knows when that is (see dispatcher/barriers.py). Tasks that stop together ask
 together. Without a session, or when a manager doesn't answer, the task stops all the same.
 """
 

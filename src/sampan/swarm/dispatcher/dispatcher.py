@@ -38,7 +38,7 @@ EXPIRY_CHECK_NS = NANOS // 4
 CATCH_UP_S = 10.0  # a replica that is behind what the node has been told
 POLL_NS = NANOS // 50
 FAREWELL_S = 1.0
-SILENT_STORE_S = 5  # then nodes are sent to other managers
+SILENT_STORE_S = 10  # then nodes are sent to other managers
 
 
 class NodeDispatcher:

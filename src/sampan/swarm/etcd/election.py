@@ -40,7 +40,7 @@ def _read_loop_time() -> float:
 class Election:
     """The candidacy of the manager `own`. Implements members.Roster."""
 
-    period_s = 0.3
+    period_s, grace_s = 0.3, 0.0  # the lease is its grace
 
     def __init__(
         self,

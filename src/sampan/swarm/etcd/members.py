@@ -77,6 +77,10 @@ class Roster(Protocol):
     @property
     def period_s(self) -> float: ...
 
+    @property
+    def grace_s(self) -> float:
+        """Return how long a leader goes on while it can't tell who leads."""
+
     async def status(self) -> EtcdStatus: ...
 
     async def list(self) -> tuple[EtcdMember, ...]: ...
@@ -91,7 +95,7 @@ class Roster(Protocol):
 class Members:
     """The members of the managers' own etcd. Implements Roster."""
 
-    period_s = 0.1
+    period_s, grace_s = 0.1, 5.0
 
     def __init__(self, client: EtcdClient) -> None:
         self._client = client

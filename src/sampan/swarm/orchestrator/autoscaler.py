@@ -1,6 +1,6 @@
 """Services that scale by themselves: their number of replicas follows their tasks' load.
 
-Loads come with the tasks' statuses (agent/metering.py), and what was decided is in the store with
+Loads come with the tasks' statuses (agent/load_meter.py), and what was decided is in the store with
 the service, so another leader goes on where this one ended. While an update goes on, or is paused,
 the number stays.
 """

@@ -7,7 +7,7 @@
 
 So neither etcd's files nor its snapshots give away secrets, environment variables or the CA's key,
 and a value can't be moved to another key. `version` isn't stored: it is etcd's revision of the key.
-All managers have the data keys; where they keep them is daemon/swarm's matter (see node_files).
+All managers have the data keys; they keep them in their keyrings (membership/files.py).
 """
 
 import hashlib

@@ -1,6 +1,6 @@
 """The store on etcd (JSON gateway of 3.4): see interface.Store for the contract.
 
-    /sampan/v1/<kind>/<id>          the object, encrypted (sealing)
+    /sampan/v1/<kind>/<id>          the object, encrypted (encryption.py)
     /sampan/v1/name/<kind>/<name>   the id that holds the name
     /sampan/v1/lane/<writer>/<n>    see lanes
 

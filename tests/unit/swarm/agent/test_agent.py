@@ -169,7 +169,7 @@ async def test_a_manager_whose_etcd_is_silent_sends_its_nodes_elsewhere(world):
         await asyncio.sleep(2)
     assert first.dispatcher.find_session("node1")
     first.is_store_silent = True
-    await until(lambda: second.dispatcher.find_session("node1"), 10)
+    await until(lambda: second.dispatcher.find_session("node1"), 15)
     await asyncio.sleep(60)
     assert world.node.status.state == NodeState.READY
 
