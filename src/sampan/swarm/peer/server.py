@@ -142,8 +142,8 @@ class PeerServer:
             except SampanError as error:
                 status, body = faults.encode(error)
                 return web.Response(status=status, body=body, content_type="application/json")
-            except ConnectionError:
-                raise
+            except ConnectionError:  # the caller has gone
+                return web.Response(status=499)
             except Exception:
                 log.exception(fields("peer call failed", path=route.path))
                 status, body = faults.encode(Internal("a manager failed"))
