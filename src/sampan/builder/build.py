@@ -13,17 +13,17 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
-from sampan.builder.build_spec import BuildSpec
+from sampan.builder.build_spec import BuildSpec, epoch_of
 from sampan.builder.cache import Cache, Made
 from sampan.builder.cache_document import inlined, on_the_way_to
 from sampan.builder.cache_mounts import CacheMounts
 from sampan.builder.cache_space import space_of
-from sampan.builder.epoch import epoch_of
 from sampan.builder.executor import StepExecutor
-from sampan.builder.exporters import ImageExporter
+from sampan.builder.exporters import ImageExporter, reconfigure
 from sampan.builder.fetched import Downloader
-from sampan.builder.lower.stage import HOSTNAME_ARGUMENT, Parts
+from sampan.builder.lower.stage import HOSTNAME_ARGUMENT
 from sampan.builder.ops.source import BaseImages, Context
+from sampan.builder.ops.tools import Parts
 from sampan.builder.progress import BuildEmit
 from sampan.builder.results import State
 from sampan.builder.solver import Solver
@@ -139,12 +139,4 @@ class Builder:
         if image is None:
             return state
         config = inlined(image, on_the_way_to([state], steps), self.content.read)
-        return State(
-            self.images.add(
-                config,
-                image.layers,
-                size_bytes=image.size_bytes,
-                parent=image.id,
-                built_here=True,
-            )
-        )
+        return reconfigure(self.images, image, config)

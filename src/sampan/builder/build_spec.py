@@ -1,10 +1,16 @@
-"""What to build, as a client asked for it."""
+"""The description of one build, as its client asked for it.
+
+The argument SOURCE_DATE_EPOCH (seconds) replaces the time of day in the image's `created` and its
+history, and no file of a layer is younger. Nothing else in an image depends on when or where it is
+built, so equal contexts on equal bases give equal digests.
+"""
 
 from collections.abc import Callable, Mapping
 
 from sampan.builder.dockerfile.stages import Dockerfile
 from sampan.builder.given_secrets import Lent
 from sampan.builder.named import Named
+from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, field
 from sampan.oci.platform import Platform
 from sampan.store.snapshots import SnapshotKey
@@ -42,3 +48,23 @@ class BuildSpec:
     name: str = ""
     keep: Callable[[SnapshotKey], None] | None = None
     filename: str = ""
+
+
+EPOCH_ARGUMENT = "SOURCE_DATE_EPOCH"
+_NANOS = 1_000_000_000
+_LIMIT_S = 253_402_300_799  # the end of the year 9999
+
+
+class BadEpoch(InvalidArgument):
+    def __init__(self, text: str) -> None:
+        super().__init__(f"invalid {EPOCH_ARGUMENT}: {text}")
+
+
+def epoch_of(build_args: Mapping[str, str | None]) -> int | None:
+    """In nanoseconds; None when the build is to have real times. Raises BadEpoch."""
+    text = build_args.get(EPOCH_ARGUMENT)
+    if not text:
+        return None
+    if not (text.isascii() and text.isdecimal()) or int(text[:20]) > _LIMIT_S:
+        raise BadEpoch(text)
+    return int(text) * _NANOS

@@ -293,50 +293,48 @@ def _decode(body: bytes) -> Entry | None:
         return None
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class CacheFrom:
     """The cache as `--cache-from` narrows it: only steps of the images named, or of their parents.
 
     Images that are named but not here are passed over; if none is left, nothing is found.
     """
 
-    def __init__(
-        self, cache: BuildCache, names: Sequence[str], images: ImageStore, workers: Workers
-    ) -> None:
-        self._cache = cache
-        self._names = names
-        self._images = images
-        self._workers = workers
-        self._known: frozenset[str] | None = None
+    cache: BuildCache
+    names: Sequence[str]
+    images: ImageStore
+    workers: Workers
+    _known: frozenset[str] | None = None
 
     async def find(self, key: Key, step: Step) -> Result | None:
-        found = await self._cache.find(key, step)
+        found = await self.cache.find(key, step)
         return found if found is not None and found.identity in await self._allowed() else None
 
     async def find_layer(self, apart: str) -> LocalLayer | None:
-        return await self._cache.find_layer(apart, await self._allowed())
+        return await self.cache.find_layer(apart, await self._allowed())
 
     async def why(self, key: Key, step: Step) -> tuple[Reason, ...]:
-        return await self._cache.why(key, step)
+        return await self.cache.why(key, step)
 
     async def record(self, made: Sequence[Made]) -> None:
-        await self._cache.record(made)
+        await self.cache.record(made)
 
     def running(self) -> AbstractContextManager[None]:
-        return self._cache.running()
+        return self.cache.running()
 
     async def _allowed(self) -> frozenset[str]:
         if self._known is None:
-            self._known = await self._workers.run(self._chains)
+            self._known = await self.workers.run(self._chains)
         return self._known
 
     def _chains(self) -> frozenset[str]:
         found: set[str] = set()
-        for name in self._names:
+        for name in self.names:
             try:
-                image = self._images.resolve(name)
+                image = self.images.resolve(name)
                 found.add(image.id)
                 while image.parent is not None:
-                    image = self._images.get(image.parent)
+                    image = self.images.get(image.parent)
                     found.add(image.id)
             except (NotFound, InvalidArgument):
                 continue

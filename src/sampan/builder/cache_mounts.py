@@ -106,10 +106,6 @@ class CacheMounts:
         in_use = frozenset(self._held)
         return await self._workers.run(self._list, in_use)
 
-    async def usage(self) -> int:
-        """Bytes of all caches together."""
-        return sum(info.size_bytes for info in await self.list())
-
     async def remove(self, keys: Sequence[str]) -> int:
         """Those that no step holds are removed; returns the bytes that this gave back."""
         freed = 0

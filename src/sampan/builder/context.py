@@ -88,7 +88,7 @@ class ContextTree:
         return self._blobs[entry.name].digest
 
     def data(self, entry: Entry) -> Iterator[bytes]:
-        at, end = self._blobs[entry.name].offset, 0
+        at = self._blobs[entry.name].offset
         end = at + entry.size_bytes
         while at < end:
             piece = os.pread(self._spool, min(end - at, CHUNK), at)

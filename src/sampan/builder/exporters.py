@@ -17,7 +17,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, Digest, chain_ids
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec, RootFS
 from sampan.oci.platform import Platform
-from sampan.store.images import ImageStore
+from sampan.store.images import Image, ImageStore
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,3 +136,12 @@ def compose_spec(state: State, diff_id: Digest | None, record: StepRecord) -> Im
         rootfs=RootFS(diff_ids=(*_diff_ids(state), *((diff_id,) if diff_id is not None else ()))),
         history=(*parent.history, entry),
     )
+
+
+def reconfigure(images: ImageStore, image: Image, config: bytes) -> State:
+    """Store a child of `image` with the same layers and another config document. Blocks."""
+    size_bytes = image.size_bytes
+    child = images.add(
+        config, image.layers, size_bytes=size_bytes, parent=image.id, built_here=True
+    )
+    return State(child)

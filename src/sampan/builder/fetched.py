@@ -11,7 +11,7 @@ from typing import Protocol
 
 from sampan.builder.directory import DirectoryTree
 from sampan.builder.git_url import GitUrl, parse_git_url
-from sampan.builder.given import GivenFiles
+from sampan.builder.joined import GivenFiles
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tarstream import Entry

@@ -1,18 +1,19 @@
-"""Several trees as one: what is built for several platforms, and what is told of it.
+"""Trees that lie in no directory and no archive.
 
-JoinedTree    each in a folder of its name
-MergedTree    all in one place; a file may be in one of them only
-TextTree      a few files that are in memory
+JoinedTree    several trees, each in a folder of its name (the platforms of `-o type=local`)
+MergedTree    several trees in one place; a file may be in only one of them
+GivenFiles    a few files side by side: here-documents, downloads, attestations
 """
 
 import hashlib
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from pathlib import Path
 
 import msgspec
 
 from sampan.builder.trees import Tree, walk
 from sampan.errors import InvalidArgument
-from sampan.lib.tarstream import Entry, Kind
+from sampan.lib.tarstream import CHUNK, Entry, Kind
 
 _ROOT = Entry(name="", kind=Kind.DIRECTORY, mode=0o755)
 
@@ -95,29 +96,40 @@ class MergedTree:
         return self._owners[entry.name].inode(entry)
 
 
-class TextTree:
-    """See trees.Tree. All files lie side by side."""
+class GivenFiles:
+    """See trees.Tree. Contents are bytes in memory or files of ours."""
 
-    def __init__(self, files: Mapping[str, bytes], *, mtime_ns: int) -> None:
-        self._files = files
-        self._mtime_ns = mtime_ns
+    def __init__(self, files: Iterable[tuple[Entry, bytes | Path]] = ()) -> None:
+        self._entries: dict[str, Entry] = {"": _ROOT}
+        self._contents: dict[str, bytes | Path] = {}
+        for entry, content in files:
+            self.add(entry, content)
+
+    def add(self, entry: Entry, content: bytes | Path) -> None:
+        """`entry.name` has no slash."""
+        self._entries[entry.name] = entry
+        self._contents[entry.name] = content
 
     def find(self, path: str) -> Entry | None:
-        if not path:
-            return _ROOT
-        data = self._files.get(path)
-        if data is None:
-            return None
-        return Entry(name=path, mode=0o600, size_bytes=len(data), mtime_ns=self._mtime_ns)
+        return self._entries.get(path)
 
     def names(self, path: str) -> list[str]:
-        return [] if path else sorted(self._files)
+        return sorted(self._contents) if not path else []
 
     def digest(self, entry: Entry) -> str:
-        return hashlib.sha256(self._files[entry.name]).hexdigest()
+        digest = hashlib.sha256()
+        for piece in self.data(entry):
+            digest.update(piece)
+        return digest.hexdigest()
 
-    def data(self, entry: Entry) -> Iterator[bytes | memoryview]:
-        yield self._files[entry.name]
+    def data(self, entry: Entry) -> Iterator[bytes]:
+        content = self._contents[entry.name]
+        if isinstance(content, bytes):
+            yield content
+            return
+        with content.open("rb") as source:
+            while piece := source.read(CHUNK):
+                yield piece
 
-    def inode(self, entry: Entry) -> Hashable | None:
+    def inode(self, entry: Entry) -> None:
         return None

@@ -13,7 +13,7 @@ in --chown are looked up in the root's own passwd and group files.
 
 import os
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
@@ -23,7 +23,7 @@ from sampan.builder.modes import ModeChange
 from sampan.builder.newfolders import Change, CopyFailed, NewFolder, NewFolders
 from sampan.builder.owner import resolve_owner
 from sampan.builder.selection import Selected
-from sampan.builder.trees import Tree
+from sampan.builder.trees import PieceReader, Tree
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tarstream import BLOCK, CorruptTar, Entry, Kind, TarReader
@@ -109,7 +109,7 @@ def lay_out(tree: Tree, path: str, target: Path) -> Path:
     with Extractor(root, layer=False) as extractor:
         for name, found in one.entries():
             placed = msgspec.structs.replace(found, name=name or base)
-            extractor.add(placed, _data(tree, found))
+            extractor.add(placed, _Data(tree, found))
         extractor.finish()
     return target
 
@@ -137,7 +137,7 @@ def _place_one(
         return
     if placement.unpacks(one.name) and _is_archive(one):
         folder = _folder(root, placement, owner)
-        source = _Source(one.tree.data(one.entry))
+        source = PieceReader(one.tree.data(one.entry))
         into = "/" + str(folder.relative_to(root))
         plain_extract(source, root, into=into, owner=owner, keep_directories=True)
         return
@@ -187,7 +187,7 @@ def _place_files(
             first = path if inode is None else firsts.setdefault(inode, path)
             if first != path:
                 placed = msgspec.structs.replace(placed, kind=Kind.HARD_LINK, link=first)
-            extractor.add(placed, _data(one.tree, entry))
+            extractor.add(placed, _Data(one.tree, entry))
         extractor.finish()
 
 
@@ -207,20 +207,6 @@ def _dress(
     )
 
 
-class _Source:
-    """A file of a tree as a stream."""
-
-    def __init__(self, pieces: Iterator[bytes | memoryview]) -> None:
-        self._pieces = pieces
-        self._left = b""
-
-    def read(self, size: int, /) -> bytes:
-        if not self._left:
-            self._left = bytes(next(self._pieces, b""))
-        piece, self._left = self._left[:size], self._left[size:]
-        return piece
-
-
 class _Data(TarReader):
     """What the extractor takes a member's data from: here, a file of a tree."""
 
@@ -235,15 +221,11 @@ class _Data(TarReader):
                 rest = rest[os.write(descriptor, rest) :]
 
 
-def _data(tree: Tree, entry: Entry) -> _Data:
-    return _Data(tree, entry)
-
-
 def _is_archive(one: Selected) -> bool:
     """By content: something compressed that is a tar inside, or a tar."""
     if one.entry.kind is not Kind.REGULAR or one.entry.size_bytes == 0:
         return False
-    source = _Source(one.tree.data(one.entry))
+    source = PieceReader(one.tree.data(one.entry))
     try:
         compression, plain = decompressed(source)
         if compression is Compression.PLAIN and one.entry.size_bytes < BLOCK:

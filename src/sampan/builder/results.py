@@ -1,5 +1,6 @@
 """The two things that vertices make: an image (a state to build on) and a tree of files."""
 
+from sampan.builder.graph import Result
 from sampan.builder.trees import Tree
 from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import ChainId
@@ -50,3 +51,8 @@ class Files:
     @property
     def identity(self) -> str:
         return ""
+
+
+def state_of(result: Result) -> State:
+    assert isinstance(result, State)
+    return result

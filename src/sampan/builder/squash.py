@@ -24,6 +24,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, chain_ids
 from sampan.oci.image_config import History, RootFS
 from sampan.oci.mediatypes import DOCKER_LAYER
+from sampan.store.archive import is_opaque
 from sampan.store.diff import write_layer
 from sampan.store.extractor import OPAQUE_XATTR
 from sampan.store.images import Image, ImageStore
@@ -123,20 +124,13 @@ def _folders(found: Sequence[Path]) -> tuple[list[Path], bool]:
         if not _is_directory(path):
             return folders, True  # removed or replaced, then made again
         folders.append(path)
-        if _is_opaque(path):
+        if is_opaque(str(path)):
             return folders, True
     return folders, False
 
 
 def _is_directory(path: Path) -> bool:
     return stat.S_ISDIR(path.lstat().st_mode)
-
-
-def _is_opaque(path: Path) -> bool:
-    try:
-        return os.getxattr(path, OPAQUE_XATTR) == b"y"
-    except OSError:
-        return False
 
 
 def _copy_attributes(source: Path, target: Path) -> None:

@@ -27,16 +27,15 @@ from sampan.builder.dockerfile.lint import (
 )
 from sampan.builder.dockerfile.rules import Rule
 from sampan.builder.dockerfile.source import SourceRange
-from sampan.builder.dockerfile.stages import Stage, parse_trigger
+from sampan.builder.dockerfile.stages import Places, Stage, parse_trigger
 from sampan.builder.graph import StepLabel, Vertex
 from sampan.builder.lower.dispatch import lower
 from sampan.builder.lower.scope import GlobalScope, StageScope, platform_arguments
-from sampan.builder.lower.stage import Lowering, Parts
+from sampan.builder.lower.stage import Lowering
 from sampan.builder.ops.source import BaseImages, Context
-from sampan.builder.ops.states import state_of
-from sampan.builder.places import Places
+from sampan.builder.ops.tools import Parts
 from sampan.builder.progress import BuildEmit, Emit
-from sampan.builder.results import State
+from sampan.builder.results import State, state_of
 from sampan.builder.solver import Solver
 from sampan.builder.stage_sources import StageEnd, StageSources
 from sampan.errors import InvalidArgument, SampanError

@@ -100,3 +100,16 @@ def walk(tree: Tree, path: str, closed: Container[str] = ()) -> Iterable[Entry]:
 
 def _below(tree: Tree, path: str) -> list[str]:
     return [f"{path}/{name}" if path else name for name in tree.names(path)]
+
+
+class PieceReader:
+    """A file's pieces as a stream with `read`."""
+
+    def __init__(self, pieces: Iterator[bytes | memoryview]) -> None:
+        self._pieces = pieces
+        self._rest = memoryview(b"")
+
+    def read(self, size: int, /) -> bytes:
+        piece = self._rest or memoryview(next(self._pieces, b""))
+        self._rest = piece[size:]
+        return bytes(piece[:size])

@@ -15,16 +15,23 @@ import stat
 import tempfile
 import threading
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager, suppress
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    suppress,
+)
 from functools import partial
 from pathlib import Path
 
 from sampan.builder.directory import DirectoryTree
 from sampan.builder.exporters import NewLayer, next_chain
+from sampan.builder.graph import Result
 from sampan.builder.newfolders import NewFolders
-from sampan.builder.results import State
+from sampan.builder.results import Files, State, state_of
+from sampan.builder.trees import Tree
 from sampan.lib.cleanup import shielded
-from sampan.lib.dataclass import replace
+from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import random_id
 from sampan.lib.workers import Workers
 from sampan.linux import mounts
@@ -198,34 +205,21 @@ def _open_folder(root: Path, path: str) -> int:
     return current
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Workspaces:
     """Makes workspaces for one build, below its scratch directory. No file of a layer is younger
     than `epoch_ns`."""
 
-    def __init__(
-        self,
-        *,
-        snapshots: Snapshotter,
-        content: ContentStore,
-        unpacker: Unpacker,
-        lease: Lease,
-        workers: Workers,
-        scratch: Path,
-        epoch_ns: int | None = None,
-        keep: Callable[[SnapshotKey], None] | None = None,
-    ) -> None:
-        """`keep` gets the active snapshots that failed programs leave, before they are left; None:
-        they go."""
-        self.keep = keep
-        self.snapshots = snapshots
-        self.content = content
-        self.unpacker = unpacker
-        self.lease = lease
-        self.workers = workers
-        self.epoch_ns = epoch_ns
-        self.scratch = scratch
-        self._scaffold: Path | None = None
-        self._scaffold_lock = threading.Lock()  # steps of several stages begin at once
+    snapshots: Snapshotter
+    content: ContentStore
+    unpacker: Unpacker
+    lease: Lease
+    workers: Workers
+    scratch: Path
+    epoch_ns: int | None = None
+    keep: Callable[[SnapshotKey], None] | None = None
+    _scaffold: Path | None = None
+    _scaffold_lock: threading.Lock = field(default_factory=threading.Lock)
 
     @property
     def ids(self) -> IdMap | None:
@@ -282,10 +276,19 @@ class Workspaces:
         size_bytes = self.snapshots.usage(next_chain(state, layer.diff_id)).size_bytes
         return NewLayer(layer.diff_id, layer.blob, size_bytes)
 
+    def readable(
+        self, state: State, *, shown: bool = False
+    ) -> AbstractAsyncContextManager[DirectoryTree]:
+        """Mount a finished state read-only; `shown`: a container will see it."""
+        return self.readable_chain(state.chain_id, shown=shown)
+
     @asynccontextmanager
-    async def readable(self, state: State, *, shown: bool = False) -> AsyncIterator[DirectoryTree]:
-        """The files of a finished state; `shown` to a container."""
-        async with self.readable_chain(state.chain_id, shown=shown) as tree:
+    async def open_tree(self, source: Result) -> AsyncIterator[Tree]:
+        """Give access to the files of an input: a context as it is, a state mounted."""
+        if isinstance(source, Files):
+            yield source.tree
+            return
+        async with self.readable(state_of(source)) as tree:
             yield tree
 
     @asynccontextmanager

@@ -11,18 +11,14 @@ from sampan.daemon.core import Core
 from sampan.daemon.images import Images
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.engine.builds.buildkit.bridge import Bridge
-from sampan.engine.builds.buildkit.containers import ClientContainers
+from sampan.engine.builds.buildkit.bridge_methods import make_methods
 from sampan.engine.builds.buildkit.delivering import Deliverer
 from sampan.engine.builds.buildkit.exporting import ResultExporter
 from sampan.engine.builds.buildkit.files_export import FilesExporter
-from sampan.engine.builds.buildkit.frontend import DockerfileFrontend
-from sampan.engine.builds.buildkit.generating import Generators
 from sampan.engine.builds.buildkit.history import BuildHistory
-from sampan.engine.builds.buildkit.image_frontends import ImageFrontends
+from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.legacy import LegacyBuilds
-from sampan.engine.builds.buildkit.llb_build import LlbBuilds
-from sampan.engine.builds.buildkit.looking import Looking
-from sampan.engine.builds.buildkit.publishing import Publisher
+from sampan.engine.builds.buildkit.publishing import ManifestWriter, Publisher
 from sampan.engine.builds.buildkit.sessions import Sessions
 from sampan.engine.builds.buildkit.solves import Solves
 from sampan.engine.builds.buildkit.uploads import PostedUploads
@@ -32,11 +28,11 @@ from sampan.engine.builds.cache_registry import RegistryCaches
 from sampan.engine.builds.cache_use import BuildCacheUse
 from sampan.engine.builds.caches import BuildCaches
 from sampan.engine.builds.executor import BuildExecutor
-from sampan.engine.builds.manifest import ManifestWriter
 from sampan.engine.builds.network import make_finder
 from sampan.engine.builds.prune_wish import PruneWish
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.fetch_layers import LayerFetcher
+from sampan.engine.images.layers import LayersHere
 from sampan.engine.images.pushed_blobs import PushedBlobs
 from sampan.lib.dataclass import dataclass
 from sampan.registry.client import Registries
@@ -136,25 +132,15 @@ def _routes(
         manifests=ManifestWriter(storage.images, storage.content, storage.leases),
         workers=workers,
     )
-    allowed = core.config.builder.entitlements
     worker = WorkerFacts(parts.network.host_gateways)
     bridge = Bridge(
-        frontend=DockerfileFrontend(
-            builds=builds,
-            sessions=sessions,
-            posted=posted,
-            images=storage.images,
-            workers=workers,
-        ),
-        images=ImageFrontends(builds=builds, sessions=sessions),
-        looking=Looking(builds=builds, sessions=sessions, workers=workers),
-        llb=LlbBuilds(builds=builds, sessions=sessions),
+        jobs=BuildJobs(builds, sessions),
+        posted=posted,
         worker=worker,
-        allowed=allowed,
-        containers=ClientContainers(builds=builds, sessions=sessions),
-        generators=Generators(builds=builds, sessions=sessions),
+        make_methods=make_methods,
+        allowed=core.config.builder.entitlements,
     )
-    solves = Solves(bridge=bridge, exporter=exporter, history=history, allowed=allowed)
+    solves = Solves(bridge=bridge, exporter=exporter, history=history)
     services = BuildServices(solves=solves, bridge=bridge, cache=use, worker=worker)
     records = RecordServices(history=history, content=storage.content, workers=workers)
     methods = {**services.methods(), **records.methods()}
@@ -176,7 +162,7 @@ def _caches(core: Core, registries: Registries) -> BuildCaches:
     return BuildCaches(
         images=storage.images,
         content=storage.content,
-        snapshots=storage.snapshots,
+        here=LayersHere(storage.images, storage.content, storage.snapshots),
         leases=storage.leases,
         registries=RegistryCaches(
             registries=registries,

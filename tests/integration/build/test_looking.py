@@ -8,8 +8,8 @@ import pytest
 
 from integration.build.test_remote_contexts import url  # noqa: F401 - a fixture
 from sampan.client.api import Client
+from sampan.client.buildkit.asking import open_upgraded
 from sampan.client.buildkit.bridged import Switched
-from sampan.client.buildkit.solve import _open
 from sampan.client.transport import Endpoint
 from sampan.rpc.calls import CallFailed
 from sampan.rpc.connection import GrpcConnection
@@ -26,7 +26,7 @@ BUILD = [("buildkit-controlapi-buildid", "looks")]
 
 @asynccontextmanager
 async def connected(client):
-    hijacked = _open(client, "/grpc", {})
+    hijacked = open_upgraded(client, "/grpc", {})
     control = GrpcConnection(Switched(hijacked), calls_out=True, methods={})
     running = asyncio.ensure_future(control.run())
     try:

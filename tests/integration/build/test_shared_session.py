@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from sampan.client.api import Client
+from sampan.client.buildkit.asking import open_upgraded
 from sampan.client.buildkit.bridged import Switched
 from sampan.client.buildkit.session import Offer, SessionServices
-from sampan.client.buildkit.solve import _open
 from sampan.client.transport import Endpoint
 from sampan.rpc.connection import GrpcConnection
 from sampan.rpc.nested import Nested
@@ -22,7 +22,7 @@ CONTROL = "/moby.buildkit.v1.Control/"
 async def build_both(client, context):
     services = SessionServices(Offer(directories=dict.fromkeys(("context", "dockerfile"), context)))
     methods = services.methods()
-    hijacked = _open(client, "/grpc", {})
+    hijacked = open_upgraded(client, "/grpc", {})
     control = GrpcConnection(Switched(hijacked), calls_out=True, methods={})
     running = asyncio.ensure_future(control.run())
     names = [("x-docker-expose-session-grpc-method", name) for name in methods]

@@ -135,7 +135,7 @@ def test_what_is_held_is_not_removed(tmp_path):
             assert infos["held"].in_use
             assert not infos["free"].in_use
             freed = await made.remove([info.key for info in infos.values()])
-            return held.exists(), free.exists(), freed, await made.usage()
+            return held.exists(), free.exists(), freed, (await made.list())[0].size_bytes
 
     held, free, freed, usage = asyncio.run(use())
     assert (held, free) == (True, False)

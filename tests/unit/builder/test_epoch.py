@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.builder.epoch import BadEpoch, epoch_of
+from sampan.builder.build_spec import BadEpoch, epoch_of
 
 
 def test_seconds_become_nanoseconds():

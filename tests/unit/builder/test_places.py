@@ -1,7 +1,6 @@
 """Where steps stand in their stages."""
 
-from sampan.builder.dockerfile.stages import parse_dockerfile
-from sampan.builder.places import Places
+from sampan.builder.dockerfile.stages import Places, parse_dockerfile
 
 
 def places(text):

@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping
 from typing import NoReturn
 
 from sampan.builder.dockerfile import instructions as kinds
-from sampan.builder.dockerfile.flags import Flags
 from sampan.builder.dockerfile.parser import Node
 from sampan.builder.dockerfile.run_mounts import BadMount, MountFields, read_mount
 from sampan.builder.dockerfile.source import BadInstruction
@@ -21,7 +20,51 @@ _RUN_FLAGS = ("mount", "network", "security", "device")
 _COPY_FLAGS = ("chown", "chmod", "link", "exclude")
 _NETWORKS = frozenset({"", "default", "none", "host"})
 _SECURITY = frozenset({"", "sandbox", "insecure"})
+_WITH_FLAGS = frozenset({"ADD", "COPY", "FROM", "HEALTHCHECK", "RUN"})
 _MILLISECOND_NS = 1_000_000
+_REPEATABLE = frozenset({"mount", "exclude", "device"})
+_SWITCHES = frozenset({"link", "parents", "keep-git-dir", "unpack"})
+
+
+class Flags:
+    """Raises BadInstruction for unknown, repeated and value-less flags, and unclear switches."""
+
+    def __init__(self, node: Node, *known: str) -> None:
+        self._node = node
+        self._values: dict[str, list[str]] = {}
+        for word in node.flags:
+            name, equals, value = word.removeprefix("--").partition("=")
+            if name not in known:
+                raise BadInstruction(f"Unknown flag: {name}", node.where)
+            if name in self._values and name not in _REPEATABLE:
+                raise BadInstruction(f"Duplicate flag specified: {name}", node.where)
+            if not equals and name not in _SWITCHES:
+                raise BadInstruction(f"Missing a value on flag: {name}", node.where)
+            if name in _SWITCHES:
+                value = self._switch(name, value if equals else "true")
+            self._values.setdefault(name, []).append(value)
+
+    def _switch(self, name: str, value: str) -> str:
+        lower = value.lower()
+        if lower not in {"true", "false"}:
+            raise BadInstruction(
+                f"Expecting boolean value for flag {name}, not: {value}", self._node.where
+            )
+        return lower
+
+    def text(self, name: str) -> str:
+        return self._values.get(name, [""])[0]
+
+    def texts(self, name: str) -> tuple[str, ...]:
+        """All values of a flag that may be repeated."""
+        return tuple(self._values.get(name, ()))
+
+    def switch(self, name: str) -> bool | None:
+        """None when it wasn't given."""
+        return self.text(name) == "true" if self.given(name) else None
+
+    def given(self, name: str) -> bool:
+        return name in self._values
 
 
 def decode(node: Node) -> kinds.Instruction:
@@ -29,6 +72,8 @@ def decode(node: Node) -> kinds.Instruction:
     function = _DECODERS.get(node.keyword)
     if function is None:
         raise BadInstruction(f"unknown instruction: {node.keyword}", node.where)
+    if node.keyword not in _WITH_FLAGS:
+        Flags(node)
     return function(node)
 
 
@@ -82,7 +127,6 @@ def _from(node: Node) -> kinds.Instruction:
 
 
 def _arg(node: Node) -> kinds.Instruction:
-    Flags(node)
     _at_least_one(node)
     names: list[tuple[str, str | None]] = []
     for word in node.words:
@@ -94,12 +138,10 @@ def _arg(node: Node) -> kinds.Instruction:
 
 
 def _env(node: Node) -> kinds.Instruction:
-    Flags(node)
     return kinds.Env(text=node.text, where=node.where, pairs=_pairs(node))
 
 
 def _label(node: Node) -> kinds.Instruction:
-    Flags(node)
     return kinds.Label(text=node.text, where=node.where, pairs=_pairs(node))
 
 
@@ -168,28 +210,23 @@ def _copy(node: Node) -> kinds.Instruction:
 
 
 def _cmd(node: Node) -> kinds.Instruction:
-    Flags(node)
     return kinds.Cmd(text=node.text, where=node.where, command=_command(node))
 
 
 def _entrypoint(node: Node) -> kinds.Instruction:
-    Flags(node)
     return kinds.Entrypoint(text=node.text, where=node.where, command=_command(node))
 
 
 def _maintainer(node: Node) -> kinds.Instruction:
-    Flags(node)
     return kinds.Maintainer(text=node.text, where=node.where, author=_exactly_one(node))
 
 
 def _expose(node: Node) -> kinds.Instruction:
-    Flags(node)
     _at_least_one(node)
     return kinds.Expose(text=node.text, where=node.where, ports=node.words)
 
 
 def _volume(node: Node) -> kinds.Instruction:
-    Flags(node)
     _at_least_one(node)
     if not all(path.strip() for path in node.words):
         _fail(node, "VOLUME specified can not be an empty string")
@@ -197,22 +234,18 @@ def _volume(node: Node) -> kinds.Instruction:
 
 
 def _user(node: Node) -> kinds.Instruction:
-    Flags(node)
     return kinds.User(text=node.text, where=node.where, user=_exactly_one(node))
 
 
 def _workdir(node: Node) -> kinds.Instruction:
-    Flags(node)
     return kinds.Workdir(text=node.text, where=node.where, path=_exactly_one(node))
 
 
 def _stop_signal(node: Node) -> kinds.Instruction:
-    Flags(node)
     return kinds.StopSignal(text=node.text, where=node.where, signal=_exactly_one(node))
 
 
 def _shell(node: Node) -> kinds.Instruction:
-    Flags(node)
     _at_least_one(node)
     if not node.is_json:
         _fail(node, "SHELL requires the arguments to be in JSON form")
@@ -220,7 +253,6 @@ def _shell(node: Node) -> kinds.Instruction:
 
 
 def _onbuild(node: Node) -> kinds.Instruction:
-    Flags(node)
     _at_least_one(node)
     trigger = node.words[0].split(maxsplit=1)[0].upper()
     if trigger == "ONBUILD":

@@ -11,7 +11,7 @@ Patterns match whole relative paths, case-sensitively. Pure.
 
 import posixpath
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from sampan.builder.dockerfile.glob import matcher
 from sampan.errors import InvalidArgument
@@ -58,9 +58,9 @@ class IgnoreRules:
         return bool(self._rules)
 
     @property
-    def has_exceptions(self) -> bool:
-        """Some lines take paths back in."""
-        return any(keep for _, keep in self._rules)
+    def certain(self) -> Callable[[str], bool] | None:
+        """The test for lint; None without rules, or if some rule takes paths back in."""
+        return self.excluded if self and not any(keep for _, keep in self._rules) else None
 
     def excluded(self, path: str) -> bool:
         """`path` is relative to the context root, without a leading ./ or /."""

@@ -22,11 +22,9 @@ from sampan.builder.dockerfile.bases import (
     global_arguments,
     is_reference,
 )
-from sampan.builder.dockerfile.checks import CHECK_ARGUMENT, Checks, parse_checks
-from sampan.builder.dockerfile.expand import Watched, expand
-from sampan.builder.dockerfile.near import hint
+from sampan.builder.dockerfile.expand import Watched, expand, hint
 from sampan.builder.dockerfile.parser import Node
-from sampan.builder.dockerfile.rules import Rule
+from sampan.builder.dockerfile.rules import CHECK_ARGUMENT, Checks, Rule, parse_checks
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, Stage
 from sampan.builder.dockerfile.undefined import EnvironmentOf, find_by_values

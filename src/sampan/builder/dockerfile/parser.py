@@ -17,9 +17,8 @@ import json
 import re
 from collections.abc import Callable
 
-from sampan.builder.dockerfile.lexer import Heredoc, LogicalLine
+from sampan.builder.dockerfile.lexer import Heredoc, LogicalLine, split_words, take_flags
 from sampan.builder.dockerfile.source import DockerfileSyntax, SourceRange
-from sampan.builder.dockerfile.words import split_words, take_flags
 from sampan.lib.dataclass import dataclass
 
 _UNREADABLE = re.compile("[\ud800-\udfff]")  # how bytes that aren't UTF-8 were read

@@ -6,27 +6,25 @@ Links in the state are followed inside its root only.
 import os
 import re
 import shutil
-from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 from sampan.builder.cache_keys import Key, cache_key
 from sampan.builder.directory import DirectoryTree
 from sampan.builder.dockerfile.ignore import IgnoreRules
-from sampan.builder.exporters import ImageExporter, StepRecord
+from sampan.builder.exporters import StepRecord
 from sampan.builder.graph import Result
 from sampan.builder.modes import parse_mode
-from sampan.builder.ops.states import state_of
+from sampan.builder.ops.tools import Parts
 from sampan.builder.owner import resolve_owner
 from sampan.builder.placing import Placement, place
 from sampan.builder.progress import Emit
-from sampan.builder.results import Files, State
+from sampan.builder.results import Files, State, state_of
 from sampan.builder.selection import Selected, content_hash, match_paths, select
 from sampan.builder.trees import Tree, resolve
-from sampan.builder.workspace import Workspaces
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.lib.dataclass import KW_ONLY, dataclass, replace
-from sampan.lib.workers import Workers
+from sampan.lib.dataclass import dataclass, replace
 from sampan.linux.beneath import make_dirs_beneath, resolve_beneath
 from sampan.wire.buildkit.llb import (
     CopyAction,
@@ -61,19 +59,16 @@ class LlbFileOp:
 
     actions: Sequence[Action]
     record: StepRecord
-    _: KW_ONLY
-    workspaces: Workspaces
-    exporter: ImageExporter
-    workers: Workers
+    parts: Parts
 
     async def key(self, inputs: Sequence[Result]) -> Key | None:
         parts = []
         for action in self.actions:
             hashed = ""
             if action.wanted.copy is not None:
-                async with self._tree(inputs[action.source]) as tree:
-                    chosen = await self.workers.run(_select, tree, action.wanted.copy)
-                    hashed = await self.workers.run(content_hash, chosen) if chosen else ""
+                async with self.parts.workspaces.open_tree(inputs[action.source]) as tree:
+                    chosen = await self.parts.workers.run(_select, tree, action.wanted.copy)
+                    hashed = await self.parts.workers.run(content_hash, chosen) if chosen else ""
             parts.append([encode(replace(action.wanted, input=0, secondaryInput=0)).hex(), hashed])
         return cache_key("llb-files", inputs[0].identity, *parts)
 
@@ -81,22 +76,15 @@ class LlbFileOp:
         base = inputs[0]
         state = State() if isinstance(base, Files) else state_of(base)
         async with AsyncExitStack() as stack:
-            work = await stack.enter_async_context(self.workspaces.writable(state))
+            work = await stack.enter_async_context(self.parts.workspaces.writable(state))
             for action in self.actions:
                 tree = None
                 if action.wanted.copy is not None:
-                    tree = await stack.enter_async_context(self._tree(inputs[action.source]))
-                await self.workers.run(_act, work.path, action.wanted, tree)
+                    opened = self.parts.workspaces.open_tree(inputs[action.source])
+                    tree = await stack.enter_async_context(opened)
+                await self.parts.workers.run(_act, work.path, action.wanted, tree)
             layer = await work.commit()
-            return await self.workers.run(self.exporter.commit, state, layer, self.record)
-
-    @asynccontextmanager
-    async def _tree(self, source: Result) -> AsyncIterator[Tree]:
-        if isinstance(source, Files):
-            yield source.tree
-            return
-        async with self.workspaces.readable(state_of(source)) as tree:
-            yield tree
+            return await self.parts.commit(state, layer, self.record)
 
 
 def _select(tree: Tree, copy: CopyAction) -> list[Selected]:

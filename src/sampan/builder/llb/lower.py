@@ -19,10 +19,10 @@ from sampan.builder.llb.errors import BadDefinition
 from sampan.builder.llb.files import Action, LlbFileOp
 from sampan.builder.llb.programs import ProgramResult, SharedRun, find_root, plan_program
 from sampan.builder.llb.stacks import LlbDiffOp, LlbMergeOp, Stacks
-from sampan.builder.lower.stage import Parts
 from sampan.builder.ops.exec import ROOT
 from sampan.builder.ops.exec import ExecOp as RunOp
 from sampan.builder.ops.source import BaseImages, Context, ContextSource, ImageSource, ScratchSource
+from sampan.builder.ops.tools import Parts
 from sampan.builder.progress import Emit
 from sampan.builder.results import State
 from sampan.errors import Unsupported
@@ -30,7 +30,7 @@ from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import ImageRunConfig
 from sampan.oci.platform import Platform, normalise
-from sampan.wire.buildkit.common import Definition, SourceOp
+from sampan.wire.buildkit.common import Definition, PlatformMessage, SourceOp
 from sampan.wire.buildkit.llb import CopyAction, DiffInput, DiffOp, FileAction, LlbOp
 from sampan.wire.buildkit.protobuf import decode, unpack_integers
 
@@ -63,15 +63,15 @@ class _Lowered:
     told: Told
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class LlbLowering:
     """`contexts` gives the files of what is no image."""
 
-    def __init__(self, *, parts: Parts, images: BaseImages, contexts: ContextOf) -> None:
-        self._parts = parts
-        self._images = images
-        self._contexts = contexts
-        self._number = 0
-        self._total = 0
+    parts: Parts
+    images: BaseImages
+    contexts: ContextOf
+    _number: int = 0
+    _total: int = 0
 
     def lower(self, definition: Definition) -> Vertex:
         """The result, which is a state. Raises BadDefinition, Unsupported."""
@@ -99,12 +99,12 @@ class LlbLowering:
         """An empty state can't be exported, an image without layers can. Blocks."""
         if state.image is not None:
             return state
-        return self._parts.exporter.stack((), 0, self._record("scratch"))
+        return self.parts.exporter.stack((), 0, self._record("scratch"))
 
     def _lower(self, one: _Lowered) -> Outputs:
         op, inputs = one.op, one.inputs
         if op.source is not None:
-            return {0: self._source(op.source, _platform(op), one.told)}
+            return {0: self._source(op.source, parse_llb_platform(op.platform), one.told)}
         if op.exec is not None:
             return self._exec(one)
         if op.file is not None:
@@ -126,17 +126,17 @@ class LlbLowering:
 
     def _source(self, source: SourceOp, platform: Platform | None, told: Told) -> Vertex:
         if not source.identifier.startswith(_IMAGE):
-            return Vertex(ContextSource(self._contexts(source), whole=True), shows_result=False)
+            return Vertex(ContextSource(self.contexts(source), whole=True), shows_result=False)
         name = source.identifier.removeprefix(_IMAGE).removeprefix(RESULT)
         pull = source.attrs.get("image.resolvemode") == "pull"
-        op = ImageSource(self._images, name, platform=platform, pull=pull)
+        op = ImageSource(self.images, name, platform=platform, pull=pull)
         return Vertex(op, label=self._label(f"FROM {name}", told))
 
     def _exec(self, one: _Lowered) -> Outputs:
         """A vertex for each result that is asked for; the first of them shows the program."""
         wanted = one.op.exec
         assert wanted is not None
-        program = plan_program(wanted, self._parts, one.asked)
+        program = plan_program(wanted, self.parts, one.asked)
         root = find_root(wanted.mounts)
         base = self._scratch() if root.input < 0 else self._as_state(one.inputs[root.input])
         kept = {mount.source for mount in program.mounts if mount.output is not None}
@@ -144,15 +144,7 @@ class LlbLowering:
             self._as_state(vertex) if place in kept else vertex
             for place, vertex in enumerate(one.inputs, 1)
         ]
-        step = RunOp(
-            program,
-            self._record(*program.argv),
-            session=self._parts.session,
-            step_mounts=self._parts.step_mounts,
-            workspaces=self._parts.workspaces,
-            exporter=self._parts.exporter,
-            workers=self._parts.workers,
-        )
+        step = RunOp(program, self._record(*program.argv), self.parts)
         shared = SharedRun(step)
         outputs: Outputs = {}
         label = self._label(f"RUN {' '.join(program.argv)}", one.told)
@@ -195,24 +187,13 @@ class LlbLowering:
         self, told: Told
     ) -> Callable[[Sequence[Action], Sequence[Vertex], str], Vertex]:
         def make(steps: Sequence[Action], inputs: Sequence[Vertex], text: str) -> Vertex:
-            op = LlbFileOp(
-                steps,
-                self._record(text),
-                workspaces=self._parts.workspaces,
-                exporter=self._parts.exporter,
-                workers=self._parts.workers,
-            )
+            op = LlbFileOp(steps, self._record(text), self.parts)
             return self._vertex(op, inputs, text, told)
 
         return make
 
     def _stacks(self, text: str) -> Stacks:
-        return Stacks(
-            self._record(text),
-            workspaces=self._parts.workspaces,
-            exporter=self._parts.exporter,
-            workers=self._parts.workers,
-        )
+        return Stacks(self._record(text), self.parts)
 
     def _vertex(self, op: Op, inputs: Sequence[Vertex], text: str, told: Told) -> Vertex:
         label, use_cache = self._label(text, told), told.use_cache
@@ -230,7 +211,7 @@ class LlbLowering:
         return StepLabel(self._number, self._total, text, place, digest=told.digest)
 
     def _record(self, *command: str) -> StepRecord:
-        platform = self._parts.platform
+        platform = self.parts.platform
         return StepRecord(command=command, config=ImageRunConfig(), author="", platform=platform)
 
 
@@ -261,8 +242,7 @@ def _inputs(op: LlbOp, known: dict[str, Outputs]) -> list[Vertex]:
         raise BadDefinition("an input that no operation makes, or that isn't kept") from None
 
 
-def _platform(op: LlbOp) -> Platform | None:
-    given = op.platform
+def parse_llb_platform(given: PlatformMessage | None) -> Platform | None:
     if given is None or not given.OS:
         return None
     return normalise(Platform(os=given.OS, architecture=given.Architecture, variant=given.Variant))

@@ -14,15 +14,13 @@ written without a change.
 from collections.abc import Sequence
 
 from sampan.builder.cache_keys import Key, cache_key
-from sampan.builder.exporters import ImageExporter, OwnedLayer, StepRecord, layers_of
+from sampan.builder.exporters import OwnedLayer, StepRecord, layers_of
 from sampan.builder.graph import Result
 from sampan.builder.llb.difference import Difference, hides_folders
-from sampan.builder.ops.states import state_of
+from sampan.builder.ops.tools import Parts
 from sampan.builder.progress import Emit
-from sampan.builder.results import State
-from sampan.builder.workspace import Workspaces
-from sampan.lib.dataclass import KW_ONLY, dataclass
-from sampan.lib.workers import Workers
+from sampan.builder.results import State, state_of
+from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import ChainId, chain_ids
 from sampan.oci.image_config import History
 
@@ -32,22 +30,19 @@ class Stacks:
     """What merges and differences share."""
 
     record: StepRecord
-    _: KW_ONLY
-    workspaces: Workspaces
-    exporter: ImageExporter
-    workers: Workers
+    parts: Parts
 
     async def commit(self, layers: Sequence[OwnedLayer]) -> State:
-        return await self.workers.run(self._commit, layers)
+        return await self.parts.workers.run(self._commit, layers)
 
     def _commit(self, layers: Sequence[OwnedLayer]) -> State:
-        lease = self.workspaces.lease
+        lease = self.parts.workspaces.lease
         for layer in layers:
             lease.add_content(layer.blob.digest)
-        usage = self.workspaces.unpacker.ensure_unpacked(
+        usage = self.parts.workspaces.unpacker.ensure_unpacked(
             [layer.diff_id for layer in layers], [layer.blob for layer in layers], lease=lease
         )
-        return self.exporter.stack(layers, usage.size_bytes, self.record)
+        return self.parts.exporter.stack(layers, usage.size_bytes, self.record)
 
     async def apart(
         self, layers: Sequence[OwnedLayer], first: int, *, compares: bool
@@ -58,9 +53,9 @@ class Stacks:
         found = []
         for place in range(first, len(layers)):
             below, name = chain[place - 1] if place else None, chain[place]
-            upper = self.workspaces.snapshots.upper(name)
+            upper = self.parts.workspaces.snapshots.upper(name)
             layer: OwnedLayer | None = layers[place]
-            if compares or await self.workers.run(hides_folders, upper):
+            if compares or await self.parts.workers.run(hides_folders, upper):
                 layer = await self.compare(below, name, layers[place])
             found += [layer] if layer is not None else []
         return found
@@ -71,18 +66,18 @@ class Stacks:
         """A layer with what differs between two file systems; None for nothing. `layer` is the only
         one that the upper one has on top, and used if it's the same."""
         async with (
-            self.workspaces.readable_chain(below) as was,
-            self.workspaces.readable_chain(name) as now,
+            self.parts.workspaces.readable_chain(below) as was,
+            self.parts.workspaces.readable_chain(name) as now,
         ):
             changed = None
             if layer is not None and name is not None:
-                changed = self.workspaces.snapshots.upper(name)
+                changed = self.parts.workspaces.snapshots.upper(name)
             difference = Difference(was.root, now.root, changed)
-            await self.workers.run(difference.find)
+            await self.parts.workers.run(difference.find)
             if layer is not None and difference.is_whole_layer:
                 return layer
-            async with self.workspaces.stacked(State()) as work:
-                await self.workers.run(difference.write, work.path)
+            async with self.parts.workspaces.stacked(State()) as work:
+                await self.parts.workers.run(difference.write, work.path)
                 made = await work.commit()
         if made is None:
             return None

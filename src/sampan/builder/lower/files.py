@@ -55,14 +55,7 @@ def lower_copy(lowering: Lowering, instruction: kinds.Copy, source: Vertex) -> N
         note=note,
         written_sources=hide_credentials(" ".join([*origin, *instruction.sources])),
     )
-    op = FileOp(
-        transfer,
-        lowering.record(*lowering.shell),
-        downloader=lowering.parts.downloader,
-        workspaces=lowering.parts.workspaces,
-        exporter=lowering.parts.exporter,
-        workers=lowering.parts.workers,
-    )
+    op = FileOp(transfer, lowering.record(*lowering.shell), lowering.parts)
     lowering.add(Vertex(op, (lowering.last, source), lowering.label, lowering.shows_result))
 
 
@@ -79,11 +72,5 @@ def lower_workdir(lowering: Lowering, instruction: kinds.Workdir) -> None:
     path = posixpath.normpath(posixpath.join("/", lowering.config.WorkingDir, path))
     path = "/" + path.lstrip("/")
     lowering.change(WorkingDir=path)
-    op = WorkdirOp(
-        path,
-        lowering.record(*lowering.shell, f"#(nop) WORKDIR {path}"),
-        workspaces=lowering.parts.workspaces,
-        exporter=lowering.parts.exporter,
-        workers=lowering.parts.workers,
-    )
+    op = WorkdirOp(path, lowering.record(*lowering.shell, f"#(nop) WORKDIR {path}"), lowering.parts)
     lowering.add(Vertex(op, (lowering.last,), lowering.label, lowering.shows_result))

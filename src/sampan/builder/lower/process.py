@@ -42,15 +42,7 @@ def lower_run(lowering: Lowering, instruction: kinds.Run, source_of: SourceOf) -
         own=OwnSettings(privileged=True) if insecure else None,
         keyed_own={"security": "insecure"} if insecure else {},
     )
-    op = ExecOp(
-        program,
-        lowering.record(*shown),
-        session=lowering.parts.session,
-        step_mounts=lowering.parts.step_mounts,
-        workspaces=lowering.parts.workspaces,
-        exporter=lowering.parts.exporter,
-        workers=lowering.parts.workers,
-    )
+    op = ExecOp(program, lowering.record(*shown), lowering.parts)
     inputs = (lowering.last, *sources)
     lowering.add(Vertex(op, inputs, lowering.label, lowering.shows_result))
 

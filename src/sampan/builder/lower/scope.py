@@ -9,10 +9,10 @@ and so on) are global ARGs that nobody needs to declare before FROM.
 
 from collections.abc import Mapping
 
+from sampan.builder.build_spec import EPOCH_ARGUMENT
 from sampan.builder.dockerfile.expand import expand
 from sampan.builder.dockerfile.instructions import Arg
 from sampan.builder.dockerfile.stages import Dockerfile
-from sampan.builder.epoch import EPOCH_ARGUMENT
 from sampan.lib.dataclass import dataclass, field
 from sampan.oci.platform import Platform
 

@@ -9,18 +9,12 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from sampan.builder.dockerfile.expand import Watched, expand, expand_body, expand_words
-from sampan.builder.executor import StepSession
-from sampan.builder.exporters import ImageExporter, StepRecord
-from sampan.builder.fetched import Downloader
+from sampan.builder.exporters import StepRecord
 from sampan.builder.graph import StepLabel, Vertex
 from sampan.builder.lower.scope import StageScope
 from sampan.builder.ops.config import ConfigOp
-from sampan.builder.step_mounts import StepMounts
-from sampan.builder.workspace import Workspaces
-from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
+from sampan.builder.ops.tools import Parts
 from sampan.oci.image_config import ImageRunConfig
-from sampan.oci.platform import Platform
 
 # By the name of a stage, a named context or an image; "" is the build context.
 SourceOf = Callable[[str], Vertex]
@@ -28,22 +22,6 @@ SourceOf = Callable[[str], Vertex]
 HOSTNAME_ARGUMENT = "BUILDKIT_SANDBOX_HOSTNAME"
 DEFAULT_SHELL = ("/bin/sh", "-c")
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Parts:
-    """What ops are made with; one per build."""
-
-    session: StepSession
-    workspaces: Workspaces
-    exporter: ImageExporter
-    downloader: Downloader
-    workers: Workers
-    platform: Platform
-    network_mode: str
-    hostname: str
-    step_mounts: StepMounts
-    entitlements: frozenset[str]
 
 
 class Lowering:
@@ -120,12 +98,7 @@ class Lowering:
 
     def nop(self, text: str, *, notice: str = "") -> None:
         """A step that changes the configuration only."""
-        op = ConfigOp(
-            self.record(*self.shell, "#(nop) ", text),
-            exporter=self.parts.exporter,
-            workers=self.parts.workers,
-            notice=notice,
-        )
+        op = ConfigOp(self.record(*self.shell, "#(nop) ", text), self.parts, notice=notice)
         self.add(Vertex(op, (self.last,), self.label, self.shows_result))
 
     def add(self, vertex: Vertex) -> None:

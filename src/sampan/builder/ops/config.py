@@ -6,13 +6,13 @@ import msgspec
 
 from sampan.builder import progress
 from sampan.builder.cache_keys import Key, cache_key
-from sampan.builder.exporters import ImageExporter, StepRecord
+from sampan.builder.exporters import StepRecord
 from sampan.builder.graph import Result
-from sampan.builder.ops.states import state_of
+from sampan.builder.ops.tools import Parts
 from sampan.builder.progress import Emit
-from sampan.lib.dataclass import KW_ONLY, dataclass, replace
+from sampan.builder.results import state_of
+from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import random_id
-from sampan.lib.workers import Workers
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -20,9 +20,7 @@ class ConfigOp:
     """The new configuration is in `record`; no file is touched, so there is no layer."""
 
     record: StepRecord
-    _: KW_ONLY
-    exporter: ImageExporter
-    workers: Workers
+    parts: Parts
     notice: str = ""
 
     async def key(self, inputs: Sequence[Result]) -> Key | None:
@@ -35,6 +33,6 @@ class ConfigOp:
         # The classic builder makes a container even for these, and clients expect its lines.
         container = random_id()
         emit(progress.Running(container))
-        state = await self.workers.run(self.exporter.commit, state_of(inputs[0]), None, self.record)
+        state = await self.parts.commit(state_of(inputs[0]), None, self.record)
         emit(progress.RunEnded(container))
         return state

@@ -14,20 +14,19 @@ import msgspec
 from sampan.builder import progress
 from sampan.builder.cache_keys import Key, cache_key
 from sampan.builder.dockerfile.run_mounts import MountKind
-from sampan.builder.executor import ExecStep, OwnSettings, StepMount, StepSession
-from sampan.builder.exporters import ImageExporter, NewLayer, StepRecord
+from sampan.builder.executor import ExecStep, OwnSettings, StepMount
+from sampan.builder.exporters import StepRecord
 from sampan.builder.graph import Result
-from sampan.builder.ops.states import state_of
+from sampan.builder.ops.tools import Parts
 from sampan.builder.progress import Emit
-from sampan.builder.results import Files, State
+from sampan.builder.results import Files, State, state_of
 from sampan.builder.selection import Selected, content_hash
-from sampan.builder.step_mounts import PlannedMount, ReadyMounts, StepMounts, find_source
+from sampan.builder.step_mounts import PlannedMount, ReadyMounts, find_source
 from sampan.builder.trees import Tree
-from sampan.builder.workspace import Workspace, Workspaces, new_key
+from sampan.builder.workspace import Workspace, new_key
 from sampan.errors import Internal, InvalidArgument
-from sampan.lib.dataclass import KW_ONLY, dataclass, field, replace
+from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import random_id
-from sampan.lib.workers import Workers
 from sampan.linux.beneath import make_dirs_beneath
 from sampan.runtime.foreign import why_not
 from sampan.store.snapshots import SnapshotKey
@@ -88,12 +87,7 @@ class CommandFailed(Internal):
 class ExecOp:
     program: Program
     record: StepRecord
-    _: KW_ONLY
-    session: StepSession
-    step_mounts: StepMounts
-    workspaces: Workspaces
-    exporter: ImageExporter
-    workers: Workers
+    parts: Parts
 
     async def key(self, inputs: Sequence[Result]) -> Key | None:
         program = self.program
@@ -131,13 +125,16 @@ class ExecOp:
             return [*known, mount.source]
         source = inputs[planned.source]
         if isinstance(source, Files):
-            return [*known, await self.workers.run(_content, source.tree, mount.source, files)]
+            return [
+                *known,
+                await self.parts.workers.run(_content, source.tree, mount.source, files),
+            ]
         if planned.output is not None:  # the rest of its files are in the result, too
             return [*known, mount.source, source.identity]
         if not mount.source.strip("/"):
             return [*known, source.identity]
-        async with self.workspaces.readable(state_of(source)) as tree:
-            return [*known, await self.workers.run(_content, tree, mount.source, files)]
+        async with self.parts.workspaces.readable(state_of(source)) as tree:
+            return [*known, await self.parts.workers.run(_content, tree, mount.source, files)]
 
     async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
         return (await self.perform(inputs, emit))[ROOT]
@@ -149,8 +146,8 @@ class ExecOp:
         emit(progress.Running(container))
         program = self.program
         async with (
-            self.step_mounts.prepared(program.mounts, inputs) as ready,
-            self.workspaces.writable(state, runs=True) as work,
+            self.parts.step_mounts.prepared(program.mounts, inputs) as ready,
+            self.parts.workspaces.writable(state, runs=True) as work,
         ):
             step = ExecStep(
                 id=container,
@@ -159,35 +156,32 @@ class ExecOp:
                 env={**program.unkeyed_env, **program.env, **ready.env},
                 cwd=program.cwd,
                 user=program.user,
-                mounts=(*ready.mounts, *await self.workers.run(self._lay_script)),
+                mounts=(*ready.mounts, *await self.parts.workers.run(self._lay_script)),
                 network=program.network,
                 hostname=program.hostname,
                 own=program.own,
             )
-            await self.workers.run(_make_volumes, work, self.record.config.Volumes or {})
-            await self.workers.run(make_mount_points, work, step.mounts)
-            code = await self.session.run(step, partial(_tell, emit))
+            await self.parts.workers.run(_make_volumes, work, self.record.config.Volumes or {})
+            await self.parts.workers.run(make_mount_points, work, step.mounts)
+            code = await self.parts.session.run(step, partial(_tell, emit))
             if code not in program.exit_codes:
                 await self._explain(state, emit)
                 left = await self._set_aside(inputs, work, ready)
                 raise CommandFailed(program.argv, code, left)
-            results = {ROOT: await self._commit(state, await work.commit())}
+            results = {ROOT: await self.parts.commit(state, await work.commit(), self.record)}
             for kept in ready.kept:
                 layer = await kept.work.commit()
                 results[kept.output] = kept.state
                 if layer is not None or kept.state.image is None:
-                    results[kept.output] = await self._commit(kept.state, layer)
+                    results[kept.output] = await self.parts.commit(kept.state, layer, self.record)
         emit(progress.RunEnded(container))
         return results
-
-    async def _commit(self, state: State, layer: NewLayer | None) -> State:
-        return await self.workers.run(self.exporter.commit, state, layer, self.record)
 
     async def _set_aside(
         self, inputs: Sequence[Result], work: Workspace, ready: ReadyMounts
     ) -> FailedStep | None:
         """For whoever wants to look into it."""
-        keep = self.workspaces.keep
+        keep = self.parts.workspaces.keep
         if keep is None:
             return None
         shown = {mount.target: mount.source for mount in ready.mounts}
@@ -197,20 +191,20 @@ class ExecOp:
             if planned.mount.target in ready.written:
                 state, changed = ready.written[planned.mount.target]
                 keep(changed.key)
-                await self.workers.run(changed.set_aside)
+                await self.parts.workers.run(changed.set_aside)
                 written[place] = state, changed.key
             elif source is not None and isinstance(inputs[planned.source], Files):
                 files[place] = new_key()
                 keep(files[place])
-                await self.workers.run(self.workspaces.adopt, files[place], source)
+                await self.parts.workers.run(self.parts.workspaces.adopt, files[place], source)
         keep(work.key)
-        await self.workers.run(work.set_aside)
+        await self.parts.workers.run(work.set_aside)
         return FailedStep(self.program, tuple(inputs), work.key, files, written)
 
     async def _explain(self, state: State, emit: Emit) -> None:
         """A program of another platform says no more than that it can't be executed."""
         if state.image is not None:
-            reason = await self.workers.run(why_not, state.image.spec.platform)
+            reason = await self.parts.workers.run(why_not, state.image.spec.platform)
             if reason:
                 emit(progress.Notice(f"{reason}\n"))
 
@@ -218,7 +212,7 @@ class ExecOp:
         program = self.program
         if not program.script:
             return []
-        path = self.workspaces.make_directory("script-") / "script"
+        path = self.parts.workspaces.make_directory("script-") / "script"
         path.write_text(program.script, errors="surrogateescape")
         path.chmod(0o755)
         return [StepMount(target=program.argv[0], source=path, readonly=True)]

@@ -6,22 +6,21 @@ several platforms, and isn't made again when only an ENV before it has changed.
 An input beside the state to build on is either the context or the state named by --from.
 """
 
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Sequence
 
 import msgspec
 
 from sampan.builder.cache_keys import Key, cache_key
 from sampan.builder.dockerfile.ignore import IgnoreRules
-from sampan.builder.exporters import ImageExporter, StepRecord
-from sampan.builder.fetched import Downloader, Fetched, Wanted
+from sampan.builder.exporters import StepRecord
+from sampan.builder.fetched import Fetched, Wanted
 from sampan.builder.graph import Result
 from sampan.builder.modes import ModeChange
 from sampan.builder.newfolders import NewFolders
-from sampan.builder.ops.states import state_of
+from sampan.builder.ops.tools import Parts
 from sampan.builder.placing import Placement, place
 from sampan.builder.progress import Emit
-from sampan.builder.results import Files
+from sampan.builder.results import Files, state_of
 from sampan.builder.selection import (
     Selected,
     content_hash,
@@ -29,9 +28,7 @@ from sampan.builder.selection import (
     select_with_parents,
 )
 from sampan.builder.trees import Tree
-from sampan.builder.workspace import Workspaces
 from sampan.lib.dataclass import dataclass, replace
-from sampan.lib.workers import Workers
 from sampan.store.image_records import LocalLayer
 
 
@@ -57,30 +54,21 @@ class Transfer:
 class FileOp:
     """`record.command` still lacks the content hash: its last word is completed here."""
 
-    def __init__(
-        self,
-        transfer: Transfer,
-        record: StepRecord,
-        *,
-        downloader: Downloader,
-        workspaces: Workspaces,
-        exporter: ImageExporter,
-        workers: Workers,
-    ) -> None:
+    def __init__(self, transfer: Transfer, record: StepRecord, parts: Parts) -> None:
         self._transfer = transfer
         self._record = record
-        self._workspaces = workspaces
-        self._exporter = exporter
-        self._workers = workers
-        self._fetched = Fetched(transfer.wanted, downloader, workers)
+        self.parts = parts
+        self._fetched = Fetched(transfer.wanted, parts.downloader, parts.workers)
 
     async def key(self, inputs: Sequence[Result]) -> Key | None:
         transfer = self._transfer
         await self._fetched.fetch()
-        async with self._source(inputs) as tree:
-            selected = await self._workers.run(self._select, tree, isinstance(inputs[1], Files))
+        async with self.parts.workspaces.open_tree(inputs[1]) as tree:
+            selected = await self.parts.workers.run(
+                self._select, tree, isinstance(inputs[1], Files)
+            )
             files: dict[str, str] = {}
-            hashed = await self._workers.run(content_hash, selected, files)
+            hashed = await self.parts.workers.run(content_hash, selected, files)
         text = f"#(nop) {transfer.note}{hashed} in {transfer.destination} "
         shell = self._record.command
         keyed = replace(self._record, command=(*shell, text))
@@ -112,16 +100,16 @@ class FileOp:
 
     async def put_on(self, inputs: Sequence[Result], layer: LocalLayer) -> Result:
         state = state_of(inputs[0])
-        restacked = await self._workspaces.restack(state, layer)
-        return await self._workers.run(self._exporter.commit, state, restacked, self._record)
+        restacked = await self.parts.workspaces.restack(state, layer)
+        return await self.parts.commit(state, restacked, self._record)
 
     async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
         state = state_of(inputs[0])
         from_context = isinstance(inputs[1], Files)
         transfer = self._transfer
-        make = self._workspaces.stacked if transfer.linked else self._workspaces.writable
-        async with self._source(inputs) as tree, make(state) as work:
-            selected = await self._workers.run(self._select, tree, from_context)
+        make = self.parts.workspaces.stacked if transfer.linked else self.parts.workspaces.writable
+        async with self.parts.workspaces.open_tree(inputs[1]) as tree, make(state) as work:
+            selected = await self.parts.workers.run(self._select, tree, from_context)
             placement = Placement(
                 keyword=transfer.keyword,
                 destination=transfer.destination,
@@ -132,18 +120,9 @@ class FileOp:
                 downloads=frozenset(self._fetched.downloads),
             )
             later = NewFolders()
-            await self._workers.run(place, work.path, selected, placement, later)
+            await self.parts.workers.run(place, work.path, selected, placement, later)
             layer = await work.commit(later)
-            return await self._workers.run(self._exporter.commit, state, layer, self._record)
-
-    @asynccontextmanager
-    async def _source(self, inputs: Sequence[Result]) -> AsyncIterator[Tree]:
-        source = inputs[1]
-        if isinstance(source, Files):
-            yield source.tree
-            return
-        async with self._workspaces.readable(state_of(source)) as tree:
-            yield tree
+            return await self.parts.commit(state, layer, self._record)
 
     def _select(self, tree: Tree, from_context: bool) -> list[Selected]:
         transfer, fetched = self._transfer, self._fetched

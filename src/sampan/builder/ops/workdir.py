@@ -7,16 +7,15 @@ import msgspec
 
 from sampan.builder import progress
 from sampan.builder.cache_keys import Key, cache_key
-from sampan.builder.exporters import ImageExporter, StepRecord
+from sampan.builder.exporters import StepRecord
 from sampan.builder.graph import Result
-from sampan.builder.ops.states import state_of
+from sampan.builder.ops.tools import Parts
 from sampan.builder.owner import resolve_owner
 from sampan.builder.progress import Emit
-from sampan.builder.workspace import Workspaces
+from sampan.builder.results import state_of
 from sampan.errors import InvalidArgument
-from sampan.lib.dataclass import KW_ONLY, dataclass, replace
+from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import random_id
-from sampan.lib.workers import Workers
 from sampan.linux.beneath import make_dirs_beneath
 
 
@@ -31,10 +30,7 @@ class WorkdirOp:
 
     path: str
     record: StepRecord
-    _: KW_ONLY
-    workspaces: Workspaces
-    exporter: ImageExporter
-    workers: Workers
+    parts: Parts
 
     async def key(self, inputs: Sequence[Result]) -> Key | None:
         record = msgspec.to_builtins(self.record)
@@ -45,10 +41,10 @@ class WorkdirOp:
         state = state_of(inputs[0])
         container = random_id()
         emit(progress.Running(container))
-        async with self.workspaces.writable(state) as work:
-            await self.workers.run(_make, work.path, self.path, self.record.config.User)
+        async with self.parts.workspaces.writable(state) as work:
+            await self.parts.workers.run(_make, work.path, self.path, self.record.config.User)
             layer = await work.commit()
-            result = await self.workers.run(self.exporter.commit, state, layer, self.record)
+            result = await self.parts.commit(state, layer, self.record)
         emit(progress.RunEnded(container))
         return result
 

@@ -4,7 +4,8 @@ Each has a connection of its own, POST /grpc. Leaving early (an interrupt) drops
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import closing
 from typing import TypeVar
 
 from sampan.client.api import Client, Hijacked
@@ -32,12 +33,9 @@ def ask_for_each(
     take: Callable[[Answer], object],
 ) -> None:
     """As `ask`, each answer as it comes."""
-    response = client.call("POST", "/grpc", headers=_UPGRADE, expect=101)
-    stream, early = response.take_stream()
-    try:
-        asyncio.run(_converse(Hijacked(stream, early, ""), method, request, kind, take))
-    finally:
-        stream.close()
+    hijacked = open_upgraded(client, "/grpc", {})
+    with closing(hijacked.stream):
+        asyncio.run(_converse(hijacked, method, request, kind, take))
 
 
 async def _converse(
@@ -58,3 +56,10 @@ async def _converse(
     finally:
         connection.close()
         await asyncio.wait([running])
+
+
+def open_upgraded(client: Client, path: str, headers: Mapping[str, str | list[str]]) -> Hijacked:
+    """Post to `path`, and return the connection once the engine has switched it to HTTP/2."""
+    response = client.call("POST", path, headers={**_UPGRADE, **headers}, expect=101)
+    stream, early = response.take_stream()
+    return Hijacked(stream, early, "")

@@ -10,14 +10,15 @@ how the engine learns that nobody waits.
 import asyncio
 import os
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from hashlib import sha256
 
 from sampan.client.api import Client, Hijacked
+from sampan.client.buildkit.asking import CONTROL, open_upgraded
 from sampan.client.buildkit.bridged import Switched
 from sampan.client.buildkit.session import Offer, SessionServices
 from sampan.errors import Internal, SampanError
-from sampan.lib.dataclass import dataclass, replace
+from sampan.lib.dataclass import replace
 from sampan.lib.ids import random_id
 from sampan.rpc.connection import GrpcConnection, Handler
 from sampan.wire.buildkit.control import (
@@ -32,8 +33,6 @@ OnStatus = Callable[[StatusResponse], None]
 Tick = Callable[[], None]
 
 TICK_S = 0.1
-_CONTROL = "/moby.buildkit.v1.Control/"
-_UPGRADE = {"Connection": "Upgrade", "Upgrade": "h2c"}
 
 
 def make_reference() -> str:
@@ -48,19 +47,17 @@ def solve(
     connecting raises. `tick` is called ten times a second."""
     services = SessionServices(offer).methods()
     session = random_id()
-    serving = _open(client, "/session", _session_headers(session, services, offer))
+    serving = open_upgraded(client, "/session", _session_headers(session, services, offer))
     try:
-        calling = _open(client, "/grpc", {})
+        calling = open_upgraded(client, "/grpc", {})
     except BaseException:
         serving.stream.close()
         raise
     request = replace(request, Ref=request.Ref or make_reference(), Session=session)
-    connections = _Connections(serving, calling, services)
-    try:
-        return asyncio.run(_solve(connections, request, on_status=on_status, tick=tick))
-    finally:
-        serving.stream.close()
-        calling.stream.close()
+    with closing(serving.stream), closing(calling.stream):
+        return asyncio.run(
+            _solve(serving, calling, services, request, on_status=on_status, tick=tick)
+        )
 
 
 def _session_headers(
@@ -80,29 +77,22 @@ def _shared_key(offer: Offer) -> str:
     return sha256("\0".join([os.uname().nodename, *paths]).encode()).hexdigest()
 
 
-def _open(client: Client, path: str, headers: Mapping[str, str | list[str]]) -> Hijacked:
-    response = client.call("POST", path, headers={**_UPGRADE, **headers}, expect=101)
-    stream, early = response.take_stream()
-    return Hijacked(stream, early, "")
-
-
-@dataclass(frozen=True, slots=True)
-class _Connections:
-    session: Hijacked
-    control: Hijacked
-    services: Mapping[str, Handler]
-
-
 async def _solve(
-    connections: _Connections, request: SolveRequest, *, on_status: OnStatus, tick: Tick
+    serving: Hijacked,
+    calling: Hijacked,
+    services: Mapping[str, Handler],
+    request: SolveRequest,
+    *,
+    on_status: OnStatus,
+    tick: Tick,
 ) -> Mapping[str, str]:
     session = GrpcConnection(
-        Switched(connections.session),
+        Switched(serving),
         calls_out=False,
-        methods=connections.services,
+        methods=services,
         unexpected=_local_failure,
     )
-    control = GrpcConnection(Switched(connections.control), calls_out=True, methods={})
+    control = GrpcConnection(Switched(calling), calls_out=True, methods={})
     running = [asyncio.ensure_future(one.run()) for one in (session, control)]
     watching = asyncio.ensure_future(_watch(control, request.Ref, on_status))
     ticking = asyncio.ensure_future(_tick(tick))
@@ -127,7 +117,7 @@ def _local_failure(error: Exception, path: str) -> SampanError:
 
 
 async def _ask(control: GrpcConnection, request: SolveRequest) -> SolveResponse:
-    async with control.call(f"{_CONTROL}Solve") as call:
+    async with control.call(f"{CONTROL}Solve") as call:
         await call.send(encode(request))
         await call.finish()
         reply = await call.receive() or b""
@@ -138,7 +128,7 @@ async def _ask(control: GrpcConnection, request: SolveRequest) -> SolveResponse:
 
 async def _watch(control: GrpcConnection, reference: str, on_status: OnStatus) -> None:
     with suppress(SampanError):  # Solve tells what is wrong
-        async with control.call(f"{_CONTROL}Status") as call:
+        async with control.call(f"{CONTROL}Status") as call:
             await call.send(encode(StatusRequest(reference)))
             await call.finish()
             while (message := await call.receive()) is not None:

@@ -1,12 +1,13 @@
 """Base images of builds: from the store, or pulled with the credentials of the build's client."""
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, Protocol
+from typing import Protocol
 
 from sampan.builder import progress
 from sampan.builder.progress import Emit
 from sampan.engine.builds.source_policy import ImageFacts, SourcePolicy
+from sampan.engine.images.pull import Puller
 from sampan.errors import NotFound, Unavailable
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.workers import Workers
@@ -15,14 +16,6 @@ from sampan.oci.platform import Platform, PlatformMismatch, serves
 from sampan.oci.reference import Reference, parse_reference
 from sampan.registry.keychain import Credentials, for_domain
 from sampan.store.images import Image, ImageStore
-
-
-class BasePuller(Protocol):
-    """Pulls one image into the store, telling its progress objects."""
-
-    def pull(
-        self, name: str, *, platform: Platform | None, credentials: Credentials, proven: bool
-    ) -> AsyncIterator[dict[str, Any]]: ...
 
 
 class PullFailed(Unavailable):
@@ -53,7 +46,7 @@ class StoredBases:
     """
 
     images: ImageStore
-    puller: BasePuller
+    puller: Puller
     workers: Workers
     credentials: CredentialSource
     proven: bool = False

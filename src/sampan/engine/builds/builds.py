@@ -38,12 +38,7 @@ from sampan.builder.lower.scope import unused_arguments
 from sampan.builder.ops.source import GivenContext
 from sampan.builder.results import State
 from sampan.builder.workspace import Workspaces
-from sampan.engine.builds.bases import (
-    BasePuller,
-    CredentialSource,
-    GivenCredentials,
-    StoredBases,
-)
+from sampan.engine.builds.bases import CredentialSource, GivenCredentials, StoredBases
 from sampan.engine.builds.caches import INLINE, BuildCaches, CacheOption
 from sampan.engine.builds.messages import Messages, read_build
 from sampan.engine.builds.remote import UrlDownloader
@@ -56,6 +51,7 @@ from sampan.engine.builds.request import (
 )
 from sampan.engine.builds.source_policy import SourcePolicy
 from sampan.engine.images.events import ImageEvents
+from sampan.engine.images.pull import Puller
 from sampan.engine.images.tag import Tagger
 from sampan.errors import InvalidArgument
 from sampan.lib.bridge import consumed
@@ -91,7 +87,7 @@ class Builds:
     snapshots: Snapshotter
     leases: Leases
     cache: BuildCache
-    puller: BasePuller
+    puller: Puller
     executor: StepExecutor
     cache_mounts: CacheMounts
     context_copies: ContextCopies
@@ -149,7 +145,7 @@ class Builds:
                     use_cache=request.use_cache,
                     pull=request.pull,
                     squash=request.squash,
-                    excluded=None if rules.has_exceptions else rules.excluded,
+                    excluded=rules.certain,
                     name=request.tags[0].name if request.tags else "",
                     filename=request.dockerfile,
                     platform=request.platform,

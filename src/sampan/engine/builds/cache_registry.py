@@ -23,6 +23,7 @@ from sampan.engine.images.layers import LayersHere
 from sampan.engine.images.push_layers import LayerPusher
 from sampan.engine.images.pushed_blobs import PushedBlobs
 from sampan.errors import Unsupported
+from sampan.lib.dataclass import dataclass
 from sampan.lib.tasks import TaskGroup
 from sampan.lib.workers import Workers
 from sampan.oci import image_config, mediatypes
@@ -51,22 +52,13 @@ class OtherFormat(Unsupported):
         super().__init__("it was written by BuildKit, whose caches are not read")
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class RegistryCaches:
-    def __init__(
-        self,
-        *,
-        registries: Registries,
-        fetcher: LayerFetcher,
-        pushed: PushedBlobs,
-        content: ContentStore,
-        workers: Workers,
-    ) -> None:
-        self._registries = registries
-        self._resolver = Resolver(registries)
-        self._fetcher = fetcher
-        self._pushed = pushed
-        self._content = content
-        self._workers = workers
+    registries: Registries
+    fetcher: LayerFetcher
+    pushed: PushedBlobs
+    content: ContentStore
+    workers: Workers
 
     async def push(
         self,
@@ -77,18 +69,18 @@ class RegistryCaches:
         lease: Lease,
     ) -> None:
         """`document` is asked for when the layers' blobs in the registry are known, by diff id."""
-        repository = await self._registries.repository(reference, credentials, actions=PUSH)
-        pusher = BlobPusher(repository, self._workers)
+        repository = await self.registries.repository(reference, credentials, actions=PUSH)
+        pusher = BlobPusher(repository, self.workers)
         layer_pusher = LayerPusher(
             reference=reference,
             pusher=pusher,
-            content=self._content,
-            pushed=self._pushed,
+            content=self.content,
+            pushed=self.pushed,
             lease=lease,
-            workers=self._workers,
+            workers=self.workers,
         )
         sent: dict[str, Descriptor] = {}
-        limit = asyncio.Semaphore(self._registries.settings.max_uploads)
+        limit = asyncio.Semaphore(self.registries.settings.max_uploads)
 
         async def send(layer: LocalLayer) -> None:
             async with limit:
@@ -97,12 +89,12 @@ class RegistryCaches:
         async with TaskGroup() as group:
             for layer in layers:
                 group.create_task(send(layer))
-        data = await self._workers.run(document, sent)
+        data = await self.workers.run(document, sent)
         lease.add_content(sha256_of(data))
-        config = await self._workers.run(self._content.put, data)
+        config = await self.workers.run(self.content.put, data)
         if not await pusher.has_blob(config.digest):
             await pusher.upload(
-                config.digest, len(data), lambda: self._content.open(config.digest), _silent
+                config.digest, len(data), lambda: self.content.open(config.digest), _silent
             )
         manifest = _manifest(config.digest, data, list(dict.fromkeys(sent.values())))
         target = reference.tag or "latest"
@@ -117,7 +109,7 @@ class RegistryCaches:
     ) -> Source | None:
         """Of an image without a cache its history; None: it's no image. `get` finds images that
         are here. Raises what the registry says, BadCacheDocument."""
-        repository, blob = await self._resolver.top(reference, credentials=credentials)
+        repository, blob = await Resolver(self.registries).top(reference, credentials=credentials)
         found = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
         if isinstance(found, Index):
             if any(one.mediaType == _BUILDKITS for one in found.manifests):
@@ -128,7 +120,7 @@ class RegistryCaches:
         if not isinstance(found, Manifest):
             return None
         config = await fetch_small(repository, found.config, limit=MAX_BYTES)
-        blobs = _RegistryLayers(repository, self._fetcher, here, self._workers)
+        blobs = _RegistryLayers(repository, self.fetcher, here, self.workers)
         if found.config.mediaType == CONFIG_TYPE:
             return Imported(decode(config), blobs)
         if found.config.mediaType == _BUILDKITS:
@@ -141,26 +133,24 @@ class RegistryCaches:
         return ImageHistory(image_config.decode(config), found.layers, get, blobs)
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class _RegistryLayers:
     """See cache_import.LayerBlobs."""
 
-    def __init__(
-        self, repository: Repository, fetcher: LayerFetcher, here: LayersHere, workers: Workers
-    ) -> None:
-        self._repository = repository
-        self._fetcher = fetcher
-        self._here = here
-        self._workers = workers
+    repository: Repository
+    fetcher: LayerFetcher
+    here: LayersHere
+    workers: Workers
 
     async def fetch(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
-        present = await self._workers.run(self._here.find, spec, layers, lease)
+        present = await self.workers.run(self.here.find, spec, layers, lease)
         found = []
         async with AsyncExitStack() as stack:
             for one, layer in zip(present, layers, strict=True):
                 if one is None:
-                    await self._fetcher.fetch(stack, self._repository, layer, _silent)
+                    await self.fetcher.fetch(stack, self.repository, layer, _silent)
                 found.append(one or layer)
         return tuple(found)
 

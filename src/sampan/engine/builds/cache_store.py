@@ -16,6 +16,7 @@ from sampan.builder.cache_document import (
 )
 from sampan.engine.images.layers import LayersHere
 from sampan.lib.bridge import Readable, Writable, consumed, produced
+from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import Workers
 from sampan.oci import manifest as manifests
 from sampan.oci import mediatypes
@@ -96,33 +97,31 @@ async def _get(store: BlobStore, digest: Digest) -> bytes:
     return bytes(data)
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class StoreLayers:
     """See cache_import.LayerBlobs."""
 
-    def __init__(
-        self, store: BlobStore, here: LayersHere, content: ContentStore, workers: Workers
-    ) -> None:
-        self._store = store
-        self._here = here
-        self._content = content
-        self._workers = workers
+    store: BlobStore
+    here: LayersHere
+    content: ContentStore
+    workers: Workers
 
     async def fetch(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
         """Raises DataLoss for another content than promised."""
-        present = await self._workers.run(self._here.find, spec, layers, lease)
+        present = await self.workers.run(self.here.find, spec, layers, lease)
         for one, layer in zip(present, layers, strict=True):
-            if one is None and not self._content.has(layer.digest):
+            if one is None and not self.content.has(layer.digest):
                 lease.add_content(layer.digest)
                 await self._fetch(layer)
         return tuple(one or layer for one, layer in zip(present, layers, strict=True))
 
     async def _fetch(self, layer: Descriptor) -> None:
         def take(source: Readable) -> None:
-            with self._content.writer() as writer:
+            with self.content.writer() as writer:
                 while data := source.read(_CHUNK):
                     writer.write(data)
                 writer.commit(layer.digest, layer.size)
 
-        await consumed(self._store.pieces(layer.digest), take)
+        await consumed(self.store.pieces(layer.digest), take)

@@ -28,7 +28,7 @@ from sampan.engine.images.remove import Garbage
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import NotFound
 from sampan.lib import gotime
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, field
 from sampan.lib.workers import Workers
 from sampan.oci.digest import Digest
 from sampan.store.content import ContentStore
@@ -68,42 +68,28 @@ class Pruned:
         return sum(record.freed_bytes for record in self.records)
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class BuildCacheUse:
     """Facade for the server, BuildKit's control service and the collection in the background."""
 
-    def __init__(
-        self,
-        *,
-        cache: BuildCache,
-        mounts: CacheMounts,
-        copies: ContextCopies,
-        images: ImageStore,
-        content: ContentStore,
-        snapshots: Snapshotter,
-        users: ImageUsers,
-        garbage: Garbage,
-        events: EventLog,
-        workers: Workers,
-        root: Path,
-    ) -> None:
-        self._cache = cache
-        self._mounts = mounts
-        self._copies = copies
-        self._images = images
-        self._content = content
-        self._snapshots = snapshots
-        self._users = users
-        self._garbage = garbage
-        self._events = events
-        self._workers = workers
-        self._root = root
-        self._layers: dict[str, int] = {}  # by chain id; layers never change
+    cache: BuildCache
+    mounts: CacheMounts
+    copies: ContextCopies
+    images: ImageStore
+    content: ContentStore
+    snapshots: Snapshotter
+    users: ImageUsers
+    garbage: Garbage
+    events: EventLog
+    workers: Workers
+    root: Path
+    _layers: dict[str, int] = field(default_factory=dict)  # sizes by chain id
 
     async def records(self) -> list[CacheRecord]:
         """Newest use first."""
-        contained = self._in_containers(await self._workers.run(self._images.list))
-        steps = await self._workers.run(self._steps, contained)
-        mounts, copies = await self._mounts.list(), await self._copies.list()
+        contained = self._in_containers(await self.workers.run(self.images.list))
+        steps = await self.workers.run(self._steps, contained)
+        mounts, copies = await self.mounts.list(), await self.copies.list()
         found = [*steps, *map(_of_mount, mounts), *map(_of_copy, copies)]
         return sorted(found, key=lambda record: (-record.used_ns, record.id))
 
@@ -111,43 +97,43 @@ class BuildCacheUse:
         """Raises InvalidFilter."""
         _check(wish.filters)
         records = await self.records()
-        free_bytes = shutil.disk_usage(self._root).free
+        free_bytes = shutil.disk_usage(self.root).free
         chosen = choose(records, wish, now_ns=gotime.now_ns(), free_bytes=free_bytes)
         removed = await self._remove(chosen)
-        await self._workers.run(self._cache.tidy)
+        await self.workers.run(self.cache.tidy)
         if removed:
-            await self._workers.run(self._garbage.collect)
+            await self.workers.run(self.garbage.collect)
         pruned = Pruned(tuple(removed))
-        self._events.publish("builder", "prune", "", {"reclaimed": str(pruned.freed_bytes)})
+        self.events.publish("builder", "prune", "", {"reclaimed": str(pruned.freed_bytes)})
         return pruned
 
     async def collect(self, wish: PruneWish) -> Pruned:
         """As prune, but nothing is said, or done, where nothing goes; in the background."""
-        free_bytes = shutil.disk_usage(self._root).free
+        free_bytes = shutil.disk_usage(self.root).free
         if not choose(await self.records(), wish, now_ns=gotime.now_ns(), free_bytes=free_bytes):
             return Pruned()
         return await self.prune(wish)
 
     async def _remove(self, chosen: Sequence[CacheRecord]) -> list[CacheRecord]:
-        contained = self._in_containers(await self._workers.run(self._images.list))
+        contained = self._in_containers(await self.workers.run(self.images.list))
         steps = [record for record in chosen if record.kind == REGULAR]
-        removed = await self._workers.run(self._forget, steps, contained)
+        removed = await self.workers.run(self._forget, steps, contained)
         for record in chosen:
-            if record.kind == CACHE_MOUNT and await self._mounts.remove([record.id]):
+            if record.kind == CACHE_MOUNT and await self.mounts.remove([record.id]):
                 removed.append(record)
-            if record.kind == LOCAL and await self._copies.remove([record.id]):
+            if record.kind == LOCAL and await self.copies.remove([record.id]):
                 removed.append(record)
         return removed
 
     def _in_containers(self, images: Iterable[Image]) -> frozenset[str]:
         """Asked on the event loop."""
-        return frozenset(image.id for image in images if self._users.users_of(image.id))
+        return frozenset(image.id for image in images if self.users.users_of(image.id))
 
     # --- in a worker ------------------------------------------------------------------------
 
     def _steps(self, contained: frozenset[str]) -> list[CacheRecord]:
-        entries = self._cache.entries()
-        images = {image.id: image for image in self._images.list()}
+        entries = self.cache.entries()
+        images = {image.id: image for image in self.images.list()}
         kept = self._kept(images, contained)
         shared = {chain for one in kept for chain in chains_of(images[one].spec)}
         makers = {entry.image: key for key, entry in entries.items()}
@@ -165,7 +151,7 @@ class BuildCacheUse:
                     kind=REGULAR,
                     description=entry.before.text or _command(image),
                     parents=(parent,) if parent is not None else (),
-                    in_use=self._cache.in_use(entry),
+                    in_use=self.cache.in_use(entry),
                     shared=image.id in kept or image.chain_id in shared,
                     size_bytes=self._layer_bytes(image),
                     created_ns=entry.created_ns,
@@ -177,7 +163,7 @@ class BuildCacheUse:
 
     def _kept(self, images: dict[Digest, Image], contained: frozenset[str]) -> frozenset[Digest]:
         """The user's images and all below them."""
-        results = self._cache.results()
+        results = self.cache.results()
         kept: set[Digest] = set()
         for image in images.values():
             following: Image | None = image if self._is_users(image, results, contained) else None
@@ -192,12 +178,12 @@ class BuildCacheUse:
             not image.built_here
             or image.id in results
             or image.tagged_ns > 0
-            or self._images.tops.of_image(image.id) is not None
+            or self.images.tops.of_image(image.id) is not None
         )
         return (
             (is_kept and image.tagged_ns >= 0)
             or image.id in contained
-            or bool(self._images.references(image.id))
+            or bool(self.images.references(image.id))
         )
 
     def _layer_bytes(self, image: Image) -> int:
@@ -206,15 +192,15 @@ class BuildCacheUse:
         if image.chain_id is None or not history or history[-1].empty_layer:
             return 0
         if image.chain_id not in self._layers:
-            size_bytes = allocated_bytes(self._content.path(image.layers[-1].digest))
+            size_bytes = allocated_bytes(self.content.path(image.layers[-1].digest))
             with suppress(NotFound):
-                size_bytes += allocated_bytes(self._snapshots.upper(image.chain_id).parent)
+                size_bytes += allocated_bytes(self.snapshots.upper(image.chain_id).parent)
             self._layers[image.chain_id] = size_bytes
         return self._layers[image.chain_id]
 
     def _forget(self, steps: Sequence[CacheRecord], contained: frozenset[str]) -> list[CacheRecord]:
-        makers = Counter(entry.image for entry in self._cache.entries().values())
-        results = self._cache.results()
+        makers = Counter(entry.image for entry in self.cache.entries().values())
+        results = self.cache.results()
 
         def drop(entry: Entry) -> None:
             """The image, and those below it, as long as nobody needs them."""
@@ -222,15 +208,15 @@ class BuildCacheUse:
             identifier: Digest | None = entry.image
             while identifier is not None and makers[identifier] <= 0:
                 try:
-                    image = self._images.get(identifier)
+                    image = self.images.get(identifier)
                 except NotFound:
                     return
-                if self._is_users(image, results, contained) or self._images.children(image.id):
+                if self._is_users(image, results, contained) or self.images.children(image.id):
                     return
-                self._images.remove(image.id)
+                self.images.remove(image.id)
                 identifier = image.parent
 
-        return [record for record in steps if self._cache.forget_unused(record.id, drop)]
+        return [record for record in steps if self.cache.forget_unused(record.id, drop)]
 
 
 def choose(

@@ -49,7 +49,6 @@ from sampan.store.decompress import Compression
 from sampan.store.image_records import LocalLayer
 from sampan.store.images import ImageStore
 from sampan.store.leases import Lease, Leases
-from sampan.store.snapshots import Snapshotter
 
 INLINE, REGISTRY, LOCAL = "inline", "registry", "local"
 _MODES = frozenset({"min", "max"})
@@ -144,25 +143,16 @@ def _check_options(target: CacheOption) -> None:
         raise CacheOptionUnsupported(target.kind, "compression", "uncompressed")
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class BuildCaches:
     """One of the daemon."""
 
-    def __init__(
-        self,
-        *,
-        images: ImageStore,
-        content: ContentStore,
-        snapshots: Snapshotter,
-        leases: Leases,
-        registries: RegistryCaches,
-        workers: Workers,
-    ) -> None:
-        self._images = images
-        self._content = content
-        self._leases = leases
-        self._here = LayersHere(images, content, snapshots)
-        self._registries = registries
-        self._workers = workers
+    images: ImageStore
+    content: ContentStore
+    here: LayersHere
+    leases: Leases
+    registries: RegistryCaches
+    workers: Workers
 
     async def sources(
         self,
@@ -195,16 +185,16 @@ class BuildCaches:
 
         def document(blobs: Mapping[str, Descriptor]) -> CacheDocument:
             known = {one.diff_id: blobs[one.diff_id] for one in layers if one.diff_id in blobs}
-            return document_of(chosen, known, self._content.read)
+            return document_of(chosen, known, self.content.read)
 
-        with self._leases.hold() as lease:
+        with self.leases.hold() as lease:
             for layer in layers:
                 lease.add_content(layer.blob.digest)
             if (form := target.form) is not None:
-                layers = await self._workers.run(self._pack, layers, form, lease)
+                layers = await self.workers.run(self._pack, layers, form, lease)
             if target.kind == REGISTRY:
                 reference = parse_reference(target.get("ref")).with_default_tag()
-                await self._registries.push(
+                await self.registries.push(
                     reference,
                     layers,
                     lambda blobs: encode(document(blobs)),
@@ -213,16 +203,16 @@ class BuildCaches:
                 )
             elif target.kind == LOCAL:
                 blobs: dict[str, Descriptor] = {one.diff_id: one.blob for one in layers}
-                data = await self._workers.run(lambda: encode(document(blobs)))
+                data = await self.workers.run(lambda: encode(document(blobs)))
                 store = await stores(target.get("dest"))
                 found = list(blobs.values())
-                entry = await write_store(store, data, found, self._content, self._workers)
+                entry = await write_store(store, data, found, self.content, self.workers)
                 return {"cache.manifest": msgspec.json.encode(entry).decode()}
         return {}
 
     def _pack(self, layers: Sequence[LocalLayer], form: Form, lease: Lease) -> list[LocalLayer]:
         return [
-            LocalLayer(one.diff_id, pack(self._content, one.blob, lease, form)) for one in layers
+            LocalLayer(one.diff_id, pack(self.content, one.blob, lease, form)) for one in layers
         ]
 
     async def _sources(
@@ -233,18 +223,18 @@ class BuildCaches:
             if "digest" not in option.options:
                 raise NotFound("the directory has no build cache")
             found = await read_store(store, Digest(option.get("digest")))
-            return [Imported(found, StoreLayers(store, self._here, self._content, self._workers))]
+            return [Imported(found, StoreLayers(store, self.here, self.content, self.workers))]
         if option.kind not in {REGISTRY, INLINE}:
             raise CacheTypeUnsupported(option.kind)
         reference = parse_reference(option.get("ref"))
-        here = await self._workers.run(self._of_image, str(reference))
+        here = await self.workers.run(self._of_image, str(reference))
         if option.kind == INLINE or any(isinstance(one, Imported) for one in here):
             return here
         try:
-            imported = await self._registries.fetch(
+            imported = await self.registries.fetch(
                 reference,
-                self._here,
-                self._images.get,
+                self.here,
+                self.images.get,
                 await credentials.for_domain(reference.domain),
             )
         except SampanError:
@@ -256,12 +246,12 @@ class BuildCaches:
     def _of_image(self, name: str) -> Sequence[Source]:
         """What an image that is here knows of its steps."""
         try:
-            image = self._images.resolve(name)
-            document = inline_document(self._content.read(image.id), image.layers)
+            image = self.images.resolve(name)
+            document = inline_document(self.content.read(image.id), image.layers)
         except SampanError:
             return []
-        blobs = _StoredLayers(self._here)
-        history = ImageHistory(image.spec, image.layers, self._images.get, blobs)
+        blobs = _StoredLayers(self.here)
+        history = ImageHistory(image.spec, image.layers, self.images.get, blobs)
         return [history] if document is None else [Imported(document, blobs), history]
 
 

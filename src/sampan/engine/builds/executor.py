@@ -31,7 +31,7 @@ from sampan.builder.executor import (
 from sampan.builder.parallelism import StepSlots
 from sampan.engine.builds.held import Container, HeldTasks
 from sampan.engine.builds.insecure import insecure_devices
-from sampan.engine.builds.network import BuildNetwork, FindProcess, Joined, Networks
+from sampan.engine.builds.network import BuildNetwork, FindProcess, Joined
 from sampan.engine.builds.shown_files import ShownFiles, hide_below
 from sampan.engine.builds.step_output import Following
 from sampan.engine.containers.create.validate import check_extra_host
@@ -43,6 +43,7 @@ from sampan.lib.workers import Workers
 from sampan.linux.cgroup_mounts import HierarchyMounts
 from sampan.linux.nulldevice import open_null
 from sampan.linux.userns import UserNamespace
+from sampan.network.service import NetworkService
 from sampan.runtime import apparmor, limits, seccomp
 from sampan.runtime.facts import HostFacts
 from sampan.runtime.launch_errors import launch_failed
@@ -71,7 +72,7 @@ class BuildExecutor:
     def __init__(
         self,
         *,
-        networks: Networks,
+        networks: NetworkService,
         find_process: FindProcess,
         runtimes: Runtimes,
         facts: HostFacts,

@@ -8,9 +8,8 @@ else is the name or id of a network.
 import asyncio
 import os
 import stat
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Protocol
 
 from sampan.engine.containers.create.validate import resolve_extra_hosts
 from sampan.engine.containers.registry import ContainerRegistry
@@ -24,13 +23,12 @@ from sampan.network.model import (
     BRIDGE,
     HOST,
     NONE,
-    Endpoint,
     EndpointRequest,
-    Network,
     NoSuchNetwork,
 )
 from sampan.network.names import files
 from sampan.network.names.host_resolver import read_host_resolv_conf
+from sampan.network.service import NetworkService
 from sampan.wire.containers import HostSettings
 
 _HOST_HOSTS = Path("/etc/hosts")
@@ -50,24 +48,6 @@ def make_finder(registry: ContainerRegistry) -> FindProcess:
     return find
 
 
-class Networks(Protocol):
-    """The part of NetworkService that builds use."""
-
-    async def get(self, text: str) -> Network: ...
-
-    async def create_sandbox(
-        self, container_id: str, *, dns: Sequence[str] = (), make: MakeNetns | None = None
-    ) -> Path: ...
-
-    async def join(
-        self, container_id: str, container_name: str, request: EndpointRequest
-    ) -> Endpoint: ...
-
-    async def destroy_sandbox(self, container_id: str) -> None: ...
-
-    def host_gateways(self) -> tuple[str, ...]: ...
-
-
 @dataclass(frozen=True, slots=True)
 class Joined:
     """`namespace` is a path, or "host"; `files` are those of /etc that are another container's."""
@@ -83,7 +63,7 @@ class BuildNetwork:
 
     def __init__(
         self,
-        networks: Networks,
+        networks: NetworkService,
         host: HostSettings,
         find_process: FindProcess,
         make: MakeNetns | None = None,

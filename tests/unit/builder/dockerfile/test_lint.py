@@ -3,10 +3,9 @@
 import pytest
 
 from sampan.builder.dockerfile.bases import BadBase, check_bases
-from sampan.builder.dockerfile.checks import BadCheck, parse_checks
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.lint import lint
-from sampan.builder.dockerfile.rules import Rule
+from sampan.builder.dockerfile.rules import BadCheck, Rule, parse_checks
 from sampan.builder.dockerfile.stages import parse_dockerfile
 
 EXPERIMENTAL = "# check=experimental=all\n"
@@ -247,8 +246,7 @@ def test_what_is_meant_so_is_no_warning(text):
     ],
 )
 def test_ignored_files_are_told_where_that_is_certain(ignored, source, warned):
-    rules = IgnoreRules(ignored)
-    excluded = None if rules.has_exceptions else rules.excluded
+    excluded = IgnoreRules(ignored).certain
     names = [rule for rule, *_ in found(f"FROM a\nCOPY {source} /x\n", excluded=excluded)]
     assert names == ["CopyIgnoredFile"] * warned
 

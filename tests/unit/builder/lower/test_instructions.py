@@ -7,7 +7,8 @@ from sampan.builder.entitlements import NotEntitled
 from sampan.builder.graph import Vertex
 from sampan.builder.lower.dispatch import lower
 from sampan.builder.lower.scope import GlobalScope, StageScope, platform_arguments
-from sampan.builder.lower.stage import Lowering, Parts
+from sampan.builder.lower.stage import Lowering
+from sampan.builder.ops.tools import Parts
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import fields
 from sampan.oci.image_config import ImageRunConfig

@@ -4,7 +4,7 @@ import base64
 
 import pytest
 
-from sampan.cli.building.private_keys import added_identity
+from sampan.cli.building.agents import added_identity
 
 
 def string(value: bytes) -> bytes:

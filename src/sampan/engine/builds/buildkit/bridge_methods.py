@@ -1,33 +1,57 @@
-"""moby.buildkit.v1.frontend.LLBBridge: messages in, messages out, for whoever drives a build.
+"""The methods of moby.buildkit.v1.frontend.LLBBridge, for clients and frontends in containers.
 
-Clients name their build in a header of each call. A frontend in a container has a connection of
-its own, for one build.
+    Solve                          run a frontend or a definition; a lone source is only fetched
+    StatFile, ReadFile, ReadDir    look into a result, as buildx does for policies and bake files
+    NewContainer, ExecProcess      run programs in results (containers.py)
+    Return                         end with a result: the one to export, or the frontend's
+
+Clients name their build in a header of each call. A frontend has a connection for its build alone.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Protocol, TypeVar
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
 
-import msgspec
-
-from sampan.builder.trees import Found
-from sampan.engine.builds.buildkit.container_methods import (
-    WithContainers,
-    make_container_methods,
+from sampan.builder.executor import HeldProgram
+from sampan.builder.llb.lower import parse_llb_platform
+from sampan.builder.progress import StepResult, StepStarted
+from sampan.builder.trees import Tree
+from sampan.engine.builds.buildkit.bridge import Bridge
+from sampan.engine.builds.buildkit.build_call import FrontendResult
+from sampan.engine.builds.buildkit.containers import ClientContainers
+from sampan.engine.builds.buildkit.llb_build import configure, fetch_source
+from sampan.engine.builds.buildkit.looking import (
+    list_folder,
+    list_tree,
+    read_file,
+    read_tree,
+    stat_file,
+    stat_tree,
 )
+from sampan.engine.builds.buildkit.named import definition_of
+from sampan.engine.builds.buildkit.platforms import reference_of, result_of
+from sampan.engine.builds.buildkit.processes import Processes
+from sampan.engine.builds.buildkit.returned import CONFIG, answers_of, join_results, references_of
+from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.engine.builds.buildkit.worker import (
     FRONTEND_CAPABILITIES,
     LLB_CAPABILITIES,
     WorkerFacts,
 )
+from sampan.errors import InvalidArgument, SampanError
+from sampan.lib.dataclass import dataclass
+from sampan.lib.ids import random_id
+from sampan.lib.workers import Workers
 from sampan.oci import image_config
-from sampan.oci.platform import Platform, normalise
+from sampan.rpc.calls import CallFailed
 from sampan.rpc.connection import Handler
 from sampan.rpc.filesync import stat_of
 from sampan.rpc.methods import read
 from sampan.rpc.streams import Stream
 from sampan.store.images import Image
-from sampan.wire.buildkit.common import CapabilityRecord, Definition, Empty, PlatformMessage
-from sampan.wire.buildkit.control import VertexWarning
+from sampan.wire.buildkit.common import CapabilityRecord, Code, Definition, Empty
+from sampan.wire.buildkit.control import CacheEntry, VertexWarning
 from sampan.wire.buildkit.gateway import (
     EvaluateRequest,
     FileRange,
@@ -41,13 +65,14 @@ from sampan.wire.buildkit.gateway import (
     ReadDirResponse,
     ReadFileRequest,
     ReadFileResponse,
+    Ref,
     Result,
     ReturnRequest,
     StatFileRequest,
     StatFileResponse,
 )
+from sampan.wire.buildkit.processes import InitMessage, NewContainerRequest, ReleaseContainerRequest
 from sampan.wire.buildkit.protobuf import Message, encode
-from sampan.wire.buildkit.session import Stat
 
 SERVICE = "/moby.buildkit.v1.frontend.LLBBridge/"
 _BUILD_HEADER = "buildkit-controlapi-buildid"
@@ -55,116 +80,217 @@ _BUILD_HEADER = "buildkit-controlapi-buildid"
 Request = TypeVar("Request", bound=Message)
 
 
-class Bridged(WithContainers, Protocol):
-    """See bridge.Bridge; the first argument is always the build's reference."""
+def make_methods(bridge: Bridge, worker: WorkerFacts, reference: str = "") -> Mapping[str, Handler]:
+    """Return the handlers by path, for the build `reference` or the one that each call names."""
 
-    async def solve(self, reference: str, request: FrontendRequest) -> Result: ...
-    async def resolve_image(
-        self, reference: str, name: str, platform: Platform | None, *, pull: bool
-    ) -> Image: ...
-    async def stat(self, reference: str, identifier: str, path: str) -> Found: ...
-    async def read(
-        self, reference: str, identifier: str, path: str, span: Sequence[int]
-    ) -> bytes: ...
-    async def list(
-        self, reference: str, identifier: str, path: str, pattern: str
-    ) -> Sequence[Found]: ...
-    async def evaluate(self, reference: str, identifier: str) -> None: ...
-    async def inputs(self, reference: str) -> Mapping[str, Definition]: ...
-    async def warn(self, reference: str, warning: VertexWarning) -> None: ...
-    async def finish(self, reference: str, request: ReturnRequest) -> None: ...
-
-
-def make_methods(bridge: Bridged, worker: WorkerFacts, build: str = "") -> Mapping[str, Handler]:
-    """By path. `build` is the reference that all calls are about; "": each names its own."""
-    answers = _Answers(bridge, worker)
-
-    def reference_of(stream: Stream) -> str:
-        return build or stream.headers.get(_BUILD_HEADER, "")
+    async def get_calls(stream: Stream) -> _BuildCalls:
+        build = await bridge.running.get(reference or stream.headers.get(_BUILD_HEADER, ""))
+        return _BuildCalls(bridge, ClientContainers(jobs=bridge.jobs), build)
 
     def method(
-        kind: type[Request], answer: Callable[[str, Request], Awaitable[Message]]
+        kind: type[Request], answer: Callable[[_BuildCalls, Request], Awaitable[Message | None]]
     ) -> Handler:
         async def handle(stream: Stream) -> None:
             request = await read(stream, kind)
-            await stream.send(encode(await answer(reference_of(stream), request)))
+            await stream.send(encode(await answer(await get_calls(stream), request) or Empty()))
 
         return handle
 
+    async def ping(stream: Stream) -> None:
+        await read(stream, Empty)
+        capabilities = [CapabilityRecord(name, Enabled=True) for name in FRONTEND_CAPABILITIES]
+        llb = [CapabilityRecord(name, Enabled=True) for name in LLB_CAPABILITIES]
+        await stream.send(encode(PongResponse(capabilities, llb, [worker.record()])))
+
+    async def run_programs(stream: Stream) -> None:
+        await Processes(stream, (await get_calls(stream)).start_program).run()
+
     found = {
-        "Ping": method(Empty, answers.ping),
-        "Solve": method(FrontendRequest, answers.solve),
-        "ResolveImageConfig": method(ImageConfigRequest, answers.resolve_image),
-        "StatFile": method(StatFileRequest, answers.stat),
-        "ReadFile": method(ReadFileRequest, answers.read),
-        "ReadDir": method(ReadDirRequest, answers.list),
-        "Inputs": method(Empty, answers.inputs),
-        "Evaluate": method(EvaluateRequest, answers.evaluate),
-        "Warn": method(VertexWarning, answers.warn),
-        "Return": method(ReturnRequest, answers.finish),
-        **make_container_methods(bridge, reference_of),
+        "Ping": ping,
+        "Solve": method(FrontendRequest, _BuildCalls.solve),
+        "ResolveImageConfig": method(ImageConfigRequest, _BuildCalls.resolve_image),
+        "StatFile": method(StatFileRequest, _BuildCalls.stat),
+        "ReadFile": method(ReadFileRequest, _BuildCalls.read),
+        "ReadDir": method(ReadDirRequest, _BuildCalls.list),
+        "Inputs": method(Empty, _BuildCalls.list_inputs),
+        "Evaluate": method(EvaluateRequest, _BuildCalls.evaluate),
+        "Warn": method(VertexWarning, _BuildCalls.warn),
+        "Return": method(ReturnRequest, _BuildCalls.finish),
+        "NewContainer": method(NewContainerRequest, _BuildCalls.create_container),
+        "ReleaseContainer": method(ReleaseContainerRequest, _BuildCalls.release_container),
+        "StatFileContainer": method(StatFileRequest, _BuildCalls.stat_in_container),
+        "ReadFileContainer": method(ReadFileRequest, _BuildCalls.read_in_container),
+        "ReadDirContainer": method(ReadDirRequest, _BuildCalls.list_in_container),
+        "ExecProcess": run_programs,
     }
     return {f"{SERVICE}{name}": handler for name, handler in found.items()}
 
 
-class _Answers:
-    def __init__(self, bridge: Bridged, worker: WorkerFacts) -> None:
-        self._bridge = bridge
-        self._worker = worker
+@dataclass(frozen=True, slots=True)
+class _BuildCalls:
+    """The answers to calls about one build."""
 
-    async def ping(self, _build: str, _: Empty) -> Message:
-        capabilities = [CapabilityRecord(name, Enabled=True) for name in FRONTEND_CAPABILITIES]
-        llb = [CapabilityRecord(name, Enabled=True) for name in LLB_CAPABILITIES]
-        workers = [self._worker.record()]
-        return PongResponse(FrontendAPICaps=capabilities, LLBCaps=llb, Workers=workers)
+    bridge: Bridge
+    containers: ClientContainers
+    build: RunningBuild
 
-    async def solve(self, build: str, request: FrontendRequest) -> Message:
-        return FrontendResponse(result=await self._bridge.solve(build, request))
+    @property
+    def _workers(self) -> Workers:
+        return self.bridge.jobs.builds.workers
 
-    async def resolve_image(self, build: str, request: ImageConfigRequest) -> Message:
-        """Without a digest: what is solved later finds the image by the same name."""
-        pull = request.ResolveMode == "pull"
-        image = await self._bridge.resolve_image(
-            build, request.Ref, _platform(request.Platform), pull=pull
-        )
+    async def solve(self, request: FrontendRequest) -> Message:
+        """Run a frontend or a definition, and return a reference to the result.
+
+        A program's failure is reported when the result is used, unless `Evaluate` is set.
+        """
+        self.containers.keep_failures(self.build)
+        try:
+            if request.Frontend:
+                result = await self._run_frontend(request)
+            elif request.definition is not None and request.definition.ops:
+                result = await self._run_definition(request.definition, request.CacheImports)
+            else:
+                result = Result(ref=Ref())
+        except CallFailed as error:
+            result = self.bridge.deferred.defer(self.build, error, at_once=request.Evaluate)
+        return FrontendResponse(result=result)
+
+    async def _run_frontend(self, request: FrontendRequest) -> Result:
+        build, options, inputs = self.build, request.FrontendOpt, request.FrontendInputs
+        result = await self.bridge.run_frontend(build, request.Frontend, options, inputs)
+        # An answer about the Dockerfile has no files that a client could go on with.
+        is_answer = result.state.image is None and bool(result.metadata)
+        identifier = "" if is_answer else random_id()[:24]
+        if result.platforms:
+            for platform in result.platforms:
+                build.results[reference_of(identifier, platform)] = result
+            return result_of(result.platforms, identifier)
+        build.results[identifier] = result
+        state, metadata = result.state, dict(result.metadata)
+        if state.image is not None:
+            metadata[CONFIG] = image_config.encode(state.image.spec)
+        return Result(ref=Ref(identifier, definition_of(state)), metadata=metadata)
+
+    async def _run_definition(
+        self, definition: Definition, imports: Sequence[CacheEntry]
+    ) -> Result:
+        build, identifier = self.build, random_id()[:24]
+        tree = await build.within(fetch_source, self.bridge.jobs, definition, build)
+        if tree is not None:
+            build.trees[identifier], build.sources[identifier] = tree, definition
+            return Result(ref=Ref(identifier, definition))
+        result = await self.bridge.run_definition(build, definition, imports)
+        build.results[identifier] = result
+        return Result(ref=Ref(identifier, definition_of(result.state)))
+
+    async def resolve_image(self, request: ImageConfigRequest) -> Message:
+        """Return an image's configuration, without a digest: later calls find it by its name."""
+        platform, pull = parse_llb_platform(request.Platform), request.ResolveMode == "pull"
+        emit = self.build.vertices.stage(0)
+
+        async def resolve() -> Image:
+            async with self.bridge.jobs.open(self.build.call({})) as job:
+                bases = job.make_builder().base_images
+                return await bases.resolve(request.Ref, platform=platform, pull=pull, emit=emit)
+
+        emit(StepStarted(1, 1, f"load metadata for {request.Ref}", "[internal]"))
+        try:
+            image = await self.build.within(resolve)
+        except SampanError as error:
+            emit.fail(error.message)
+            raise
+        emit(StepResult(image.id))
         return ImageConfigResponse(Config=image_config.encode(image.spec), Ref=request.Ref)
 
-    async def stat(self, build: str, request: StatFileRequest) -> Message:
-        return StatFileResponse(_stat(await self._bridge.stat(build, request.Ref, request.Path)))
+    # --- files of results -------------------------------------------------------------------
 
-    async def read(self, build: str, request: ReadFileRequest) -> Message:
-        span = request.Range or FileRange()
-        data = await self._bridge.read(
-            build, request.Ref, request.FilePath, (span.Offset, span.Length)
+    async def stat(self, request: StatFileRequest) -> Message:
+        tree = await self._open_tree(request.Ref)
+        return StatFileResponse(stat_of(await self._workers.run(stat_tree, tree, request.Path)))
+
+    async def read(self, request: ReadFileRequest) -> Message:
+        tree, span = await self._open_tree(request.Ref), request.Range or FileRange()
+        return ReadFileResponse(await self._workers.run(read_tree, tree, request.FilePath, span))
+
+    async def list(self, request: ReadDirRequest) -> Message:
+        tree = await self._open_tree(request.Ref)
+        found = await self._workers.run(list_tree, tree, request.DirPath, request.IncludePattern)
+        return ReadDirResponse([stat_of(one) for one in found])
+
+    async def _open_tree(self, identifier: str) -> Tree:
+        build = self.build
+        if identifier not in build.trees:
+            files = self.bridge.jobs.builds.files_of(await self.bridge.get_state(build, identifier))
+            build.trees[identifier] = await build.stack.enter_async_context(files)
+        return build.trees[identifier]
+
+    # --- containers -------------------------------------------------------------------------
+
+    async def create_container(self, request: NewContainerRequest) -> None:
+        await self.containers.create(
+            self.build, request, partial(self.bridge.get_state, self.build)
         )
-        return ReadFileResponse(data)
 
-    async def list(self, build: str, request: ReadDirRequest) -> Message:
-        found = await self._bridge.list(build, request.Ref, request.DirPath, request.IncludePattern)
-        return ReadDirResponse([_stat(one) for one in found])
+    async def release_container(self, request: ReleaseContainerRequest) -> None:
+        await self.containers.release(self.build, request.ContainerID)
 
-    async def inputs(self, build: str, _: Empty) -> Message:
-        return InputsResponse(dict(await self._bridge.inputs(build)))
+    async def start_program(self, wanted: InitMessage) -> HeldProgram:
+        return await self.containers.find(self.build, wanted.ContainerID).start(wanted)
 
-    async def evaluate(self, build: str, request: EvaluateRequest) -> Message:
-        await self._bridge.evaluate(build, request.Ref)
-        return Empty()
+    async def stat_in_container(self, request: StatFileRequest) -> Message:
+        entry = await self._workers.run(stat_file, self._get_root(request), request.Path)
+        return StatFileResponse(stat_of(entry))
 
-    async def warn(self, build: str, warning: VertexWarning) -> Message:
-        await self._bridge.warn(build, warning)
-        return Empty()
+    async def read_in_container(self, request: ReadFileRequest) -> Message:
+        root, span = self._get_root(request), request.Range or FileRange()
+        return ReadFileResponse(await self._workers.run(read_file, root, request.FilePath, span))
 
-    async def finish(self, build: str, request: ReturnRequest) -> Message:
-        await self._bridge.finish(build, request)
-        return Empty()
+    async def list_in_container(self, request: ReadDirRequest) -> Message:
+        root = self._get_root(request)
+        found = await self._workers.run(list_folder, root, request.DirPath, request.IncludePattern)
+        return ReadDirResponse([stat_of(one) for one in found])
 
+    def _get_root(self, request: StatFileRequest | ReadFileRequest | ReadDirRequest) -> Path:
+        return self.containers.find(self.build, request.Ref).root(request.MountIndex)
 
-def _stat(found: Found) -> Stat:
-    """By its name alone."""
-    return stat_of(msgspec.structs.replace(found.entry, name=found.path.rpartition("/")[2]))
+    # --- the rest ---------------------------------------------------------------------------
 
+    async def list_inputs(self, _: Empty) -> Message:
+        return InputsResponse(dict(self.build.inputs))
 
-def _platform(given: PlatformMessage | None) -> Platform | None:
-    if given is None or not given.OS:
-        return None
-    return normalise(Platform(os=given.OS, architecture=given.Architecture, variant=given.Variant))
+    async def evaluate(self, request: EvaluateRequest) -> None:
+        self.build.check_result(request.Ref)
+
+    async def warn(self, warning: VertexWarning) -> None:
+        self.build.vertices.add_warning(warning)
+
+    async def finish(self, request: ReturnRequest) -> None:
+        """End the build with a result or a failure. Raises InvalidArgument the second time."""
+        returned = self.build.returned
+        if returned.done():
+            raise InvalidArgument("the build has a result already")
+        if request.error is not None and request.error.code != Code.OK:
+            returned.set_exception(CallFailed(request.error))
+        else:
+            try:
+                returned.set_result(await self._collect(request.result or Result()))
+            except CallFailed as error:  # a deferred one
+                returned.set_exception(error)
+        returned.exception()  # Solve reports it, but may have gone
+
+    async def _collect(self, result: Result) -> FrontendResult | None:
+        """Join the results that a returned message refers to; None if there is nothing."""
+        build, run, found = self.build, self.bridge.run_definition, {}
+        for key, identifier in references_of(result).items():
+            build.check_result(identifier)
+            if identifier in build.sources:
+                found[key] = await run(build, build.sources[identifier])
+            elif identifier in build.results:
+                found[key] = build.results[identifier]
+            elif not identifier and (f"{CONFIG}/{key}" if key else CONFIG) in result.metadata:
+                found[key] = await run(build, Definition())  # an image, but empty
+        if not found:
+            metadata = dict(result.metadata) if build.is_frontend else answers_of(result)
+            return FrontendResult(metadata=metadata) if metadata else None
+        add_config = partial(configure, self.bridge.jobs.builds.images)
+        return await self._workers.run(join_results, found, result, add_config)

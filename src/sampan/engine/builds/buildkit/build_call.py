@@ -10,6 +10,7 @@ from sampan.engine.builds.buildkit.vertices import Vertices
 from sampan.engine.builds.caches import CacheOption
 from sampan.lib.dataclass import dataclass, field
 from sampan.oci.platform import Platform
+from sampan.store.images import Image
 from sampan.store.snapshots import SnapshotKey
 from sampan.wire.buildkit.common import Definition
 from sampan.wire.containers import HostSettings
@@ -31,9 +32,7 @@ class BuildCall:
     uploads: Uploads | None = None
     keep: Callable[[SnapshotKey], None] | None = None  # see Workspaces
     host: HostSettings = field(default_factory=HostSettings)  # of definitions, as the next one
-    space: str = (
-        ""  # of definitions, see builder/cache_space.py; the frontends' own is in a request
-    )
+    space: str = ""  # see builder/cache_space.py
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,3 +56,29 @@ class FrontendResult:
     other: OtherFrontend | None = None  # which is to be asked instead
     steps: tuple[Made, ...] = ()  # of a definition, for build caches
     is_llb: bool = False  # the client gives the image's configuration when it returns this
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BuildResult:
+    """An image for each platform. `by_platform`: that is what was asked for, even if it's one;
+    `reference` is the build's, `facts` what may be attested of it."""
+
+    images: Mapping[Platform, Image]
+    by_platform: bool = False
+    reference: str = ""
+    facts: Facts | None = None
+    epoch_ns: int | None = None
+
+    @property
+    def attested(self) -> bool:
+        return self.facts is not None and bool(self.facts.attested)
+
+    @property
+    def is_index(self) -> bool:
+        """As an image; attestations have no other place."""
+        return self.by_platform or self.attested
+
+    @property
+    def image(self) -> Image:
+        """The only one, or the first."""
+        return next(iter(self.images.values()))

@@ -14,26 +14,19 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from sampan.builder.build_spec import BuildSpec
-from sampan.builder.cache_space import SPACE_ARGUMENT
 from sampan.builder.entitlements import check_step
 from sampan.builder.executor import ExecStep, OwnSettings
 from sampan.builder.given_secrets import Lent
 from sampan.builder.graph import Result
 from sampan.builder.llb.programs import find_root, network_of, plan_mount, target_of
-from sampan.builder.lower.stage import Parts
 from sampan.builder.ops.exec import make_mount_points
-from sampan.builder.ops.states import state_of
-from sampan.builder.results import State
-from sampan.engine.builds.buildkit.borrowing import borrow
+from sampan.builder.ops.tools import Parts
+from sampan.builder.results import State, state_of
+from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.left_steps import LeftSteps
-from sampan.engine.builds.buildkit.llb_build import NOTHING
 from sampan.engine.builds.buildkit.made_container import MadeContainer, Slot
 from sampan.engine.builds.buildkit.options import DEFAULT_HOSTNAME, host_settings
 from sampan.engine.builds.buildkit.running import RunningBuild
-from sampan.engine.builds.buildkit.sessions import Sessions
-from sampan.engine.builds.builds import Builds
-from sampan.engine.builds.remote import UrlDownloader
 from sampan.errors import AlreadyExists, Conflict, NotFound
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import random_id
@@ -69,14 +62,13 @@ def _note_end(holding: "asyncio.Future[None]") -> None:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class ClientContainers:
-    builds: Builds
-    sessions: Sessions
+    jobs: BuildJobs
 
     def keep_failures(self, build: RunningBuild) -> None:
         """What failed steps leave can be asked for from now on."""
         if build.left is None:
-            build.stack.enter_context(self.builds.leases.hold())
-            build.left = LeftSteps(self.builds.snapshots, self.builds.workers)
+            build.stack.enter_context(self.jobs.builds.leases.hold())
+            build.left = LeftSteps(self.jobs.builds.snapshots, self.jobs.builds.workers)
             build.stack.push_async_callback(build.left.aclose)
 
     async def create(
@@ -90,7 +82,7 @@ class ClientContainers:
         if len(containers) >= _LIMIT:
             raise TooManyContainers
         slot = containers[identifier] = Slot()
-        hold = build.within(lambda: self._hold(build, request, find, slot))
+        hold = build.within(self._hold, build, request, find, slot)
         slot.holding = asyncio.ensure_future(hold)
         slot.holding.add_done_callback(_note_end)
         try:
@@ -119,38 +111,15 @@ class ClientContainers:
         await asyncio.wait([slot.holding])
 
     async def _hold(
-        self,
-        build: RunningBuild,
-        request: NewContainerRequest,
-        find: FindResult,
-        slot: Slot,
+        self, build: RunningBuild, request: NewContainerRequest, find: FindResult, slot: Slot
     ) -> None:
-        """Until the container is released."""
-        call = build.call({})
-        async with (
-            self.builds.scratch_directory() as scratch,
-            borrow(self.sessions, call.session, scratch, policy=call.policy) as borrowed,
-        ):
-            spec = BuildSpec(
-                dockerfile=NOTHING,
-                build_args={SPACE_ARGUMENT: call.space},
-                labels={},
-                host=host_settings(build.attributes),
-                entitlements=call.entitlements,
-                lent=borrowed.lent,
-            )
-            builder = self.builds.builder(borrowed.credentials, space=call.space)
-            downloader = UrlDownloader(scratch, self.builds.workers, borrowed.lent)
-            async with builder.opened(spec, downloader=downloader, scratch=scratch) as (parts, _):
-                await self._fill(parts, request, find, slot, borrowed.lent)
+        """Make the container, and keep it until it is released."""
+        async with self.jobs.open(build.call({})) as job:
+            parts, _ = await job.open_steps(host_settings(build.attributes))
+            await self._fill(parts, request, find, slot, job.lent)
 
     async def _fill(
-        self,
-        parts: Parts,
-        request: NewContainerRequest,
-        find: FindResult,
-        slot: Slot,
-        lent: Lent,
+        self, parts: Parts, request: NewContainerRequest, find: FindResult, slot: Slot, lent: Lent
     ) -> None:
         network = network_of(request.Network)
         check_step(parts.entitlements, host_network=network == "host", insecure=False)

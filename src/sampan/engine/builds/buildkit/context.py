@@ -5,12 +5,7 @@ only the paths that the Dockerfile's COPY and ADD name; triggers of base images 
 variables in them need all of it. What an ignore file excludes is never sent.
 """
 
-import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import ExitStack
-from pathlib import Path
-from types import TracebackType
-from typing import Self
+from collections.abc import Mapping, Sequence
 
 from sampan.builder.context import (
     ContextFileMissing,
@@ -18,25 +13,20 @@ from sampan.builder.context import (
     ContextTree,
     NotAFile,
 )
-from sampan.builder.context_copies import ContextCopies, ContextCopy
+from sampan.builder.context_copies import ContextCopy
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.run_mounts import MountKind
 from sampan.builder.dockerfile.stages import Dockerfile
-from sampan.builder.given import GivenFiles
+from sampan.builder.joined import GivenFiles
 from sampan.builder.named import is_same_name
 from sampan.builder.trees import Tree
-from sampan.engine.builds.buildkit.sessions import Sessions
+from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.engine.builds.buildkit.transfer import fetch
-from sampan.engine.builds.buildkit.vertices import Vertices
-from sampan.errors import InvalidArgument, SampanError
-from sampan.lib.dataclass import dataclass
-from sampan.rpc.calls import Caller
+from sampan.errors import InvalidArgument
+from sampan.lib.dataclass import dataclass, field
 
 IGNORE_FILE = ".dockerignore"
-
-CallerOf = Callable[[str], Awaitable[Caller]]  # by the name of a client's directory
-CopyOf = Callable[[str], Awaitable[ContextCopy | None]]  # what an earlier build has fetched of it
 
 
 class DockerfileMissing(InvalidArgument):
@@ -53,28 +43,27 @@ class DockerfileText:
     ignore: str | None
 
 
+@dataclass(frozen=True, slots=True)
 class ClientFiles:
     """What one build fetches; the spools go away with it."""
 
-    def __init__(
-        self, *, caller_of: CallerOf, copy_of: CopyOf, vertices: Vertices, scratch: Path
-    ) -> None:
-        self._caller_of = caller_of
-        self._copy_of = copy_of
-        self._vertices = vertices
-        self._scratch = scratch
-        self.stack = ExitStack()
+    job: BuildJob
+    sessions: Mapping[str, str]  # of directories that another session than the build's has
+    shared_keys: Mapping[str, str] = field(default_factory=dict)  # tell equal names apart
 
-    def __enter__(self) -> Self:
-        return self
+    def _get_session(self, directory: str) -> str:
+        return self.sessions.get(directory) or self.job.call.session
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        self.stack.close()
+    async def _open_copy(self, directory: str) -> ContextCopy | None:
+        """Open the last copy of a directory; None if the client doesn't say whose it is."""
+        job, session = self.job, self._get_session(directory)
+        await job.sessions.get(session)
+        if not (shared_key := job.sessions.shared_key(session)):
+            return None
+        owner = (job.call.space, self.shared_keys.get(directory, ""), shared_key, directory)
+        copy = await job.builds.context_copies.open(owner, directory)
+        job.stack.callback(copy.close)
+        return copy
 
     async def dockerfile(self, directory: str, name: str) -> DockerfileText:
         """Raises DockerfileMissing, EmptyDockerfile."""
@@ -108,9 +97,7 @@ class ClientFiles:
         without: Sequence[str] = (),
         within: Sequence[str] = (),
     ) -> ContextTree:
-        copy = await self._copy_of(directory)
-        if copy is not None:
-            self.stack.callback(copy.close)
+        copy = await self._open_copy(directory)
         return await self._fetch(
             title, "transferring context:", directory, only, without, within=within, copy=copy
         )
@@ -126,7 +113,7 @@ class ClientFiles:
         within: Sequence[str] = (),
         copy: ContextCopy | None = None,
     ) -> ContextTree:
-        vertex = self._vertices.begin(title)
+        vertex = self.job.call.vertices.begin(title)
         size_bytes = 0
 
         def on_progress(current: int) -> None:
@@ -134,37 +121,20 @@ class ClientFiles:
             size_bytes = current
             vertex.status(label, current=current, name="transferring")
 
-        try:
+        with vertex:
+            caller = await self.job.sessions.get(self._get_session(directory))
             tree = await fetch(
-                await self._caller_of(directory),
+                caller,
                 directory,
-                scratch=self._scratch,
+                scratch=self.job.scratch,
                 on_progress=on_progress,
                 only=only,
                 without=without,
                 within=within,
                 copy=copy,
             )
-        except SampanError as error:
-            vertex.fail(error.message)
-            raise
-        except asyncio.CancelledError:
-            vertex.fail("context canceled")
-            raise
-        self.stack.enter_context(tree)
-        vertex.status(label, current=size_bytes, done=True, name="transferring")
-        vertex.done()
-        return tree
-
-
-async def last_copy(
-    copies: ContextCopies, sessions: Sessions, session: str, directory: str, *rest: str
-) -> ContextCopy | None:
-    """Of a client's directory; `rest` tells apart what the client calls the same. None for clients
-    that don't say whose directory it is."""
-    await sessions.get(session)
-    shared_key = sessions.shared_key(session)
-    return await copies.open((*rest, shared_key, directory), directory) if shared_key else None
+            vertex.status(label, current=size_bytes, done=True, name="transferring")
+        return self.job.stack.enter_context(tree)
 
 
 class FetchedContext:

@@ -15,8 +15,8 @@ from typing import Any
 import msgspec
 
 from sampan.engine.builds.buildkit.client_store import ClientStore
-from sampan.engine.builds.buildkit.credentials import SessionCredentials
 from sampan.engine.builds.buildkit.exporter_attributes import is_off, is_on
+from sampan.engine.builds.buildkit.lending import SessionCredentials
 from sampan.engine.builds.buildkit.naming import names_of
 from sampan.engine.builds.buildkit.publishing import Published
 from sampan.engine.builds.buildkit.sending import NoOutput, send_bytes

@@ -17,9 +17,12 @@ from sampan.builder.dockerfile.expand import expand
 from sampan.builder.dockerfile.run_mounts import Expand, MountKind, RunMount, resolve_mount
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, Stage
-from sampan.engine.builds.buildkit.linting import VERSION, Place, Span
+from sampan.engine.builds.buildkit.linting import LINT_REQUEST, VERSION, Place, Span
 
 TARGETS_REQUEST, OUTLINE_REQUEST = "frontend.targets", "frontend.outline"
+
+
+QUESTIONS = frozenset({LINT_REQUEST, OUTLINE_REQUEST, TARGETS_REQUEST})
 
 
 class _Location(msgspec.Struct, frozen=True):

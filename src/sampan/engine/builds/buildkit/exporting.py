@@ -9,12 +9,11 @@ clients take the image's id from them. Files of builds with an epoch (builder/ep
 younger than it.
 """
 
-import asyncio
 from collections.abc import Mapping, Sequence
 from functools import partial
 
 from sampan.engine.builds.buildkit.annotations import annotations_of
-from sampan.engine.builds.buildkit.build_result import BuildResult
+from sampan.engine.builds.buildkit.build_call import BuildResult
 from sampan.engine.builds.buildkit.delivering import Deliverer, answer_of
 from sampan.engine.builds.buildkit.evidence import Evidence, gather
 from sampan.engine.builds.buildkit.exporter_attributes import (
@@ -27,12 +26,11 @@ from sampan.engine.builds.buildkit.exporter_attributes import (
 )
 from sampan.engine.builds.buildkit.files_export import FilesExporter
 from sampan.engine.builds.buildkit.naming import plan_naming
-from sampan.engine.builds.buildkit.publishing import Publisher
+from sampan.engine.builds.buildkit.publishing import ManifestWriter, Publisher
 from sampan.engine.builds.buildkit.vertices import VertexProgress, Vertices
 from sampan.engine.builds.builds import Builds
-from sampan.engine.builds.manifest import ManifestWriter
 from sampan.engine.images.tag import Tagger
-from sampan.errors import SampanError, Unsupported
+from sampan.errors import Unsupported
 from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import Workers
 from sampan.store.images import Image, Named
@@ -100,21 +98,13 @@ class ResultExporter:
                 ("containerimage.digest", "containerimage.config.digest"), identifier
             )
         for number, exporter in enumerate(exporters):
-            vertex = vertices.begin(_TITLES.get(exporter.Type, "exporting to image"))
-            try:
+            with vertices.begin(_TITLES.get(exporter.Type, "exporting to image")) as vertex:
                 if exporter.Type in FILES:
                     await self.files.send(result, evidence, exporter, number, session)
                 elif exporter.Type in TO_STORE:
                     answer |= await self._to_store(result, evidence, exporter, session, vertex)
                 else:
                     answer |= await self._to_client(result, evidence, exporter, number, session)
-            except SampanError as error:
-                vertex.fail(error.message)
-                raise
-            except asyncio.CancelledError:
-                vertex.fail("context canceled")
-                raise
-            vertex.done()
         return answer
 
     async def _to_client(

@@ -11,10 +11,10 @@ from contextlib import AsyncExitStack
 from functools import partial
 
 from sampan.builder.directory import DirectoryTree
-from sampan.builder.joined import JoinedTree, MergedTree, TextTree
+from sampan.builder.joined import GivenFiles, JoinedTree, MergedTree
 from sampan.builder.results import State
 from sampan.builder.trees import Tree, walk
-from sampan.engine.builds.buildkit.build_result import BuildResult
+from sampan.engine.builds.buildkit.build_call import BuildResult
 from sampan.engine.builds.buildkit.evidence import Evidence
 from sampan.engine.builds.buildkit.exporter_attributes import is_on
 from sampan.engine.builds.buildkit.sending import send_bytes, send_files, write_tar
@@ -23,7 +23,7 @@ from sampan.engine.builds.builds import Builds
 from sampan.lib import gotime
 from sampan.lib.bridge import produced
 from sampan.lib.dataclass import dataclass
-from sampan.lib.tarstream import Kind
+from sampan.lib.tarstream import Entry, Kind
 from sampan.lib.workers import Workers
 from sampan.oci.platform import Platform
 from sampan.store.diff import write_tree
@@ -78,7 +78,7 @@ class FilesExporter:
             if result.attested:
                 told = await self.workers.run(self._tell, tree, evidence, platform, image)
                 suffix = f".{folder}" if len(result.images) > 1 and not splits else ""
-                named = TextTree(_name(told, exporter, suffix), mtime_ns=gotime.now_ns())
+                named = _lay_out(told, exporter, suffix)
                 tree = await self.workers.run(MergedTree, {folder: tree, "attestations": named})
             trees[folder] = tree
         if splits:
@@ -101,10 +101,11 @@ def _folder_of(platform: Platform) -> str:
     return str(platform).replace("/", "_")
 
 
-def _name(told: Mapping[str, bytes], exporter: Exporter, suffix: str) -> dict[str, bytes]:
-    """`suffix` goes before the ending."""
-    prefix, found = exporter.Attrs.get("attestation-prefix", ""), {}
-    for name, text in told.items():
+def _lay_out(statements: Mapping[str, bytes], exporter: Exporter, suffix: str) -> Tree:
+    """Return attestations as files, with the exporter's prefix and `suffix` in their names."""
+    prefix, files = exporter.Attrs.get("attestation-prefix", ""), GivenFiles()
+    for name, text in statements.items():
         stem, dot, ending = name.rpartition(".")
-        found[f"{prefix}{stem}{suffix}{dot}{ending}"] = text
-    return found
+        name, now_ns = f"{prefix}{stem}{suffix}{dot}{ending}", gotime.now_ns()
+        files.add(Entry(name=name, mode=0o600, size_bytes=len(text), mtime_ns=now_ns), text)
+    return files

@@ -1,287 +1,266 @@
-"""The dockerfile.v0 frontend: from a client's request to a built image.
+"""The dockerfile.v0 frontend: from a client's request to built images and their caches.
 
     attributes -> Dockerfile, .dockerignore -> Builder (fetches the context when needed) -> State
 
-Failures carry the lines of the Dockerfile that they are about. Whatever was fetched goes away with
-the build's scratch directory.
+Failures carry the lines of the Dockerfile that they are about.
 """
 
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 
+from sampan.builder.build_spec import BuildSpec, epoch_of
+from sampan.builder.cache import Made
 from sampan.builder.cache_space import space_of
-from sampan.builder.context import ignore_rules
-from sampan.builder.context_copies import ContextCopy
+from sampan.builder.context import ContextTree, ignore_rules
 from sampan.builder.dockerfile.ignore import IgnoreRules
-from sampan.builder.dockerfile.source import BadInstruction, DockerfileSyntax
+from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, parse_dockerfile
 from sampan.builder.dockerfile.syntax import find_syntax
+from sampan.builder.lower.scope import unused_arguments
 from sampan.builder.lower.stage import environment
-from sampan.builder.named import Named
-from sampan.builder.ops.source import GivenContext
-from sampan.engine.builds.buildkit.borrowing import Borrowed, borrow
+from sampan.builder.named import Named, NamedFiles
+from sampan.builder.ops.source import Context, GivenContext
+from sampan.engine.builds.buildkit.attesting import Facts
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult, OtherFrontend
-from sampan.engine.builds.buildkit.client_store import cache_stores
 from sampan.engine.builds.buildkit.context import (
     ClientFiles,
     DockerfileText,
     FetchedContext,
-    last_copy,
     named_paths,
 )
-from sampan.engine.builds.buildkit.dockerfile_build import DockerfileBuild, excluding, failure_of
-from sampan.engine.builds.buildkit.failures import build_failure
+from sampan.engine.builds.buildkit.describing import (
+    OUTLINE_REQUEST,
+    TARGETS_REQUEST,
+    outline_metadata,
+    targets_metadata,
+)
+from sampan.engine.builds.buildkit.failures import build_failure, build_text, source_detail
 from sampan.engine.builds.buildkit.image_frontends import is_built_in
-from sampan.engine.builds.buildkit.named import NamedContexts
+from sampan.engine.builds.buildkit.jobs import BuildJob, BuildJobs
+from sampan.engine.builds.buildkit.linting import lint_metadata
+from sampan.engine.builds.buildkit.named import get_input, resolve_named
 from sampan.engine.builds.buildkit.options import FrontendOptions, parse_options
-from sampan.engine.builds.buildkit.questions import answer
-from sampan.engine.builds.buildkit.sessions import Sessions
+from sampan.engine.builds.buildkit.platforms import FOR_PLATFORM, specs_of
 from sampan.engine.builds.buildkit.uploads import POSTED_URL, PostedUploads
-from sampan.engine.builds.builds import Builds, EmptyDockerfile, remote_context
-from sampan.engine.builds.remote import UrlDownloader
+from sampan.engine.builds.buildkit.vertices import Vertices
+from sampan.engine.builds.builds import EmptyDockerfile
+from sampan.engine.builds.caches import INLINE
 from sampan.errors import InvalidArgument, NotFound, SampanError
-from sampan.lib.dataclass import dataclass
-from sampan.lib.workers import Workers
-from sampan.rpc.calls import Caller
-from sampan.store.images import ImageStore
+from sampan.lib import gotime
+from sampan.lib.dataclass import replace
+from sampan.oci.platform import Platform
+from sampan.store.images import Image
 from sampan.wire.buildkit.common import SourceInfo
 from sampan.wire.buildkit.session import UPLOAD_URL
 
-_TOLD_SYNTAX = "cmdline"
+_TOLD_SYNTAX = "cmdline"  # set by a frontend, which has read the `# syntax=` line already
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class DockerfileFrontend:
-    """One for all builds."""
+async def build_dockerfile(
+    jobs: BuildJobs,
+    posted: PostedUploads,
+    frontend: str,
+    attributes: Mapping[str, str],
+    call: BuildCall,
+) -> FrontendResult:
+    """Build the requested Dockerfile, answer a question about it, or name its own frontend.
 
-    builds: Builds
-    sessions: Sessions
-    posted: PostedUploads
-    images: ImageStore
-    workers: Workers
-
-    async def build(
-        self, frontend: str, attributes: Mapping[str, str], call: BuildCall
-    ) -> FrontendResult:
-        """Raises CallFailed with the words and details that BuildKit's clients show."""
-        try:
-            options = parse_options(frontend, attributes)
-            call.vertices.explain = options.explain
-            for name in options.unknown:
-                call.vertices.warn(f"[Warning] the frontend attribute {name} has no effect here")
-            async with (
-                self.builds.scratch_directory() as scratch,
-                borrow(self.sessions, call.session, scratch, policy=call.policy) as borrowed,
-            ):
-                downloader = UrlDownloader(scratch, self.workers, borrowed.lent, borrowed.policy)
-                named = NamedContexts(
-                    images=self.images,
-                    inputs=call.inputs,
-                    downloader=downloader,
-                    scratch=scratch,
-                    workers=self.workers,
-                )
-                run = _Run(
-                    self.builds,
-                    self.sessions,
-                    self.workers,
-                    images=self.images,
-                    posted=self.posted,
-                    options=options,
-                    named=named,
-                    downloader=downloader,
-                    borrowed=borrowed,
-                    call=call,
-                )
-                return await run.build(scratch)
-        except SampanError as error:
-            raise build_failure(error) from error
-
-
-class _Run:
-    def __init__(
-        self,
-        builds: Builds,
-        sessions: Sessions,
-        workers: Workers,
-        *,
-        images: ImageStore,
-        posted: PostedUploads,
-        options: FrontendOptions,
-        named: NamedContexts,
-        downloader: UrlDownloader,
-        borrowed: Borrowed,
-        call: BuildCall,
-    ) -> None:
-        self._builds = builds
-        self._sessions = sessions
-        self._workers = workers
-        self._images = images
-        self._posted = posted
-        self._options = options
-        self._named = named
-        self._downloader = downloader
-        self._borrowed = borrowed
-        self._call = call
-        self._vertices = call.vertices
-        self._build = DockerfileBuild(
-            builds,
-            options,
-            call,
-            borrowed=borrowed,
-            downloader=downloader,
-            stores=cache_stores(sessions, call.session),
-        )
-
-    async def build(self, scratch: Path) -> FrontendResult:
-        files = ClientFiles(
-            caller_of=self._caller,
-            copy_of=self._copy,
-            vertices=self._vertices,
-            scratch=scratch,
-        )
-        with files:
-            options = self._options
-            wanted = {} if options.question else options.named  # an answer needs none of them
-            named = await self._workers.run(self._named.resolve, wanted, files)
-            if options.context_directory in self._call.inputs:
-                return await self._from_input(named, files, scratch)
-            if options.remote:
-                path = await self._fetch_remote(scratch)
-                return await self._remote(path, named, files, scratch)
-            if self._borrowed.policy is not None:
-                for directory in (options.dockerfile_directory, options.context_directory):
-                    await self._borrowed.policy.check_directory(directory)
-            source = await files.dockerfile(options.dockerfile_directory, options.filename)
-            if (other := self._other_frontend(source)) is not None:
-                return FrontendResult(other=other)
+    Raises CallFailed with the words and details that BuildKit's clients show.
+    """
+    try:
+        options = parse_options(frontend, attributes)
+        call.vertices.explain = options.explain
+        for name in options.unknown:
+            call.vertices.warn(f"[Warning] the frontend attribute {name} has no effect here")
+        async with jobs.open(replace(call, space=space_of(options.build_args))) as job:
+            files, run = (
+                ClientFiles(job, options.sessions, options.shared_keys),
+                job.builds.workers.run,
+            )
+            named = await run(resolve_named, {} if options.question else options.named, files)
+            tree, source = await _read_dockerfile(files, options, posted)
+            syntax = None if _TOLD_SYNTAX in attributes else find_syntax(source.text)
+            if syntax is not None and not is_built_in(syntax[0]):
+                return FrontendResult(other=OtherFrontend(*syntax))
             ignore = source.ignore
-            if ignore is None:
-                ignore = await files.ignore_rules(options.context_directory)
-            rules = IgnoreRules(ignore)
+            if ignore is None and tree is not None:
+                rules = await run(ignore_rules, tree, source.name)
+            else:
+                if ignore is None:
+                    ignore = await files.ignore_rules(options.context_directory)
+                rules = IgnoreRules(ignore)
             if options.question:
-                return await self._workers.run(self._answer, source, rules)
-            dockerfile = await self._workers.run(self._parse, source)
-            context = FetchedContext(
-                files,
-                options.context_directory,
-                ignore=ignore,
-                only=named_paths(dockerfile),
-            )
-            return await self._build.run(
-                source, dockerfile, context, named, rules=rules, scratch=scratch
-            )
+                return await run(_answer_question, job, options, source, rules)
+            dockerfile = await run(_parse, source, options.target, call.vertices)
+            if tree is None:
+                only = named_paths(dockerfile)
+                context: Context = FetchedContext(
+                    files, options.context_directory, ignore=ignore, only=only
+                )
+            else:
+                context = GivenContext(tree.without(rules.excluded) if rules else tree)
+            spec = _make_spec(job, options, dockerfile, named, rules)
+            return await _build_platforms(job, options, source, spec, context)
+    except SampanError as error:
+        raise build_failure(error) from error
 
-    @property
-    def _has_dockerfile(self) -> bool:
-        """The client, beside a context that is an input."""
-        directories, inputs = self._options, self._call.inputs
-        return (
-            directories.context_directory in inputs
-            and directories.dockerfile_directory not in inputs
+
+async def _read_dockerfile(
+    files: ClientFiles, options: FrontendOptions, posted: PostedUploads
+) -> tuple[ContextTree | None, DockerfileText]:
+    """Return the context, unless it is a directory of the client, and the Dockerfile."""
+    job, tree = files.job, None
+    if (path := await _fetch_context(job, options, posted)) is not None:
+        tree, name = await job.open_context(path, options.filename)
+        inputs = job.call.inputs
+        is_apart = (
+            options.context_directory in inputs and options.dockerfile_directory not in inputs
         )
+        if not (options.has_own_dockerfile or is_apart):
+            text = await job.builds.workers.run(tree.read_text, name)
+            return tree, DockerfileText(name, text, None)
+    elif job.policy is not None:
+        for directory in (options.dockerfile_directory, options.context_directory):
+            await job.policy.check_directory(directory)
+    return tree, await files.dockerfile(options.dockerfile_directory, options.filename)
 
-    def _environment_of(self, name: str) -> Mapping[str, str] | None:
-        """Of a base image that is here."""
+
+async def _fetch_context(
+    job: BuildJob, options: FrontendOptions, posted: PostedUploads
+) -> Path | None:
+    """Return the path of a context that is another build's result, an upload or a URL."""
+    url = options.remote
+    if options.context_directory in job.call.inputs:
+        state = await job.builds.workers.run(get_input, job, options.context_directory)
+        return (await job.stack.enter_async_context(job.builds.files_of(state))).root
+    if url.startswith(POSTED_URL):
+        await posted.take(url, job.scratch / "upload")
+        return job.scratch / "upload"
+    if url.startswith(UPLOAD_URL):
+        assert job.call.uploads is not None
+        return await job.call.uploads.take(url)
+    return await job.downloader.context(url, keep_git_dir=options.keeps_git_dir) if url else None
+
+
+def _answer_question(
+    job: BuildJob, options: FrontendOptions, source: DockerfileText, rules: IgnoreRules
+) -> FrontendResult:
+    """Answer `--check` or `--call`. Only a check reports a broken file instead of raising."""
+
+    def find_environment(name: str) -> Mapping[str, str] | None:
         try:
-            return environment(self._images.resolve(name).spec.config)
+            return environment(job.builds.images.resolve(name).spec.config)
         except (NotFound, InvalidArgument):
             return None
 
-    def _answer(self, source: DockerfileText, rules: IgnoreRules) -> FrontendResult:
-        options = self._options
-        found = answer(
-            options.question,
-            source.name,
-            source.text,
-            given=options.build_args,
-            target=options.target,
-            excluded=excluding(rules),
-            environment_of=self._environment_of,
+    text, given = source.text, options.build_args
+    if options.question == TARGETS_REQUEST:
+        found = targets_metadata(parse_dockerfile(text), text)
+    elif options.question == OUTLINE_REQUEST:
+        found = outline_metadata(parse_dockerfile(text), text, given, options.target)
+    else:
+        found = lint_metadata(
+            source.name, text, given, excluded=rules.certain, environment_of=find_environment
         )
-        return FrontendResult(metadata=found)
+    return FrontendResult(metadata=found)
 
-    async def _from_input(
-        self, named: Mapping[str, Named], files: ClientFiles, scratch: Path
-    ) -> FrontendResult:
-        """The context is another build's result, or what a client has defined (remote bake files).
-        The Dockerfile lies in it, unless the client has it."""
-        key = self._options.context_directory
-        state = await self._workers.run(self._named.result, key)
-        async with self._builds.files_of(state) as tree:
-            return await self._remote(tree.root, named, files, scratch)
 
-    async def _remote(
-        self, path: Path, named: Mapping[str, Named], files: ClientFiles, scratch: Path
-    ) -> FrontendResult:
-        """The context was a URL or an upload. The Dockerfile lies in it, unless the client has it
-        (`-f -`, or a file of its own)."""
-        options = self._options
-        tree, name = await self._workers.run(remote_context, path, scratch, options.filename)
-        with tree:
-            if options.has_own_dockerfile or self._has_dockerfile:
-                source = await files.dockerfile(options.dockerfile_directory, options.filename)
-            else:
-                source = DockerfileText(name, await self._workers.run(tree.read_text, name), None)
-            if (other := self._other_frontend(source)) is not None:
-                return FrontendResult(other=other)
-            if source.ignore is None:
-                rules = await self._workers.run(ignore_rules, tree, source.name)
-            else:
-                rules = IgnoreRules(source.ignore)
-            if options.question:
-                return await self._workers.run(self._answer, source, rules)
-            context = GivenContext(tree.without(rules.excluded) if rules else tree)
-            dockerfile = await self._workers.run(self._parse, source)
-            return await self._build.run(
-                source, dockerfile, context, named, rules=rules, scratch=scratch
-            )
+def _parse(source: DockerfileText, target: str, vertices: Vertices) -> Dockerfile:
+    """Parse the file, check that it has the target, and give its text to `vertices`."""
+    try:
+        if not source.text:
+            raise EmptyDockerfile(source.name)
+        dockerfile = parse_dockerfile(source.text)
+        dockerfile.up_to(target)
+    except SampanError as error:
+        raise _add_lines(error, source) from error
+    text = source.text.encode("utf-8", "surrogateescape")
+    vertices.source = SourceInfo(source.name, text, "Dockerfile")
+    return dockerfile
 
-    async def _fetch_remote(self, scratch: Path) -> Path:
-        url, path = self._options.remote, scratch / "upload"
-        if url.startswith(POSTED_URL):
-            await self._posted.take(url, path, self._workers)
-        elif url.startswith(UPLOAD_URL):
-            assert self._call.uploads is not None
-            return await self._call.uploads.take(url)
-        else:
-            keeps = self._options.keeps_git_dir
-            return await self._downloader.context(url, keep_git_dir=keeps)
-        return path
 
-    def _parse(self, source: DockerfileText) -> Dockerfile:
-        try:
-            if not source.text:
-                raise EmptyDockerfile(source.name)
-            dockerfile = parse_dockerfile(source.text)
-            dockerfile.up_to(self._options.target)
-        except (BadInstruction, DockerfileSyntax) as error:
-            raise failure_of(error, source, error.where) from error
-        except SampanError as error:
-            raise failure_of(error, source, None) from error
-        text = source.text.encode("utf-8", "surrogateescape")
-        self._vertices.source = SourceInfo(source.name, text, "Dockerfile")
-        return dockerfile
+def _make_spec(
+    job: BuildJob,
+    options: FrontendOptions,
+    dockerfile: Dockerfile,
+    named: Mapping[str, Named],
+    rules: IgnoreRules,
+) -> BuildSpec:
+    """Return the build's spec; narrow named directories to the paths that the file uses."""
+    for name, one in named.items():
+        if isinstance(one, NamedFiles) and isinstance(one.context, FetchedContext):
+            one.context.narrow(named_paths(dockerfile, name.partition(FOR_PLATFORM)[0]))
+    return BuildSpec(
+        dockerfile=dockerfile,
+        target=options.target,
+        build_args=options.build_args,
+        labels=options.labels,
+        use_cache=options.use_cache,
+        no_cache_stages=options.no_cache_stages,
+        pull=options.pull,
+        squash=options.squash,
+        platform=options.platform,
+        host=options.host,
+        named=named,
+        lent=job.lent,
+        entitlements=job.call.entitlements,
+        excluded=rules.certain,
+        inline_cache=any(one.kind == INLINE for one in job.call.exports),
+        hostname=options.hostname,
+        name=job.call.name,
+        keep=job.call.keep,
+        filename=options.filename,
+    )
 
-    def _other_frontend(self, source: DockerfileText) -> OtherFrontend | None:
-        """Unless a frontend asks: it has read that line already."""
-        found = None if _TOLD_SYNTAX in self._options.attributes else find_syntax(source.text)
-        if found is None or is_built_in(found[0]):
-            return None
-        return OtherFrontend(*found)
 
-    def _session_of(self, directory: str) -> str:
-        return self._options.sessions.get(directory) or self._call.session
+async def _build_platforms(
+    job: BuildJob,
+    options: FrontendOptions,
+    source: DockerfileText,
+    spec: BuildSpec,
+    context: Context,
+) -> FrontendResult:
+    """Build an image for each platform, one after the other, then export the caches."""
+    vertices, begun_ns, states = job.call.vertices, gotime.now_ns(), []
+    bases: dict[str, Image] = {}  # of the platform that is being built
+    own_bases: dict[Platform, dict[str, Image]] = {}
+    steps: list[Made] = []
+    builder = job.make_builder(await job.import_caches(job.call.imports or options.imports), bases)
+    build = partial(builder.build, downloader=job.downloader, emit=vertices, steps=steps)
+    try:
+        for part, folder in specs_of(spec, options.platforms, job.scratch):
+            vertices.platform = str(part.platform) if options.platforms else ""
+            bases.clear()
+            states.append(await build(part, context, scratch=folder))
+            if part.platform is not None:
+                own_bases[part.platform] = dict(bases)
+    except SampanError as error:
+        vertices.fail(build_text(error))
+        raise _add_lines(error, source, vertices.where) from error
+    if names := unused_arguments(spec.dockerfile, options.build_args):
+        vertices.warn(f"[Warning] One or more build-args [{' '.join(names)}] were not consumed")
+    return FrontendResult(
+        states[0],
+        epoch_ns=epoch_of(options.build_args),
+        answers=await job.export_caches(steps, states),
+        platforms=dict(zip(options.platforms, states, strict=False)),
+        facts=Facts(
+            attested=options.attested,
+            bases=bases,
+            own_bases=own_bases,
+            filename=source.name,
+            text=source.text,
+            attributes=options.attributes,
+            begun_ns=begun_ns,
+        ),
+    )
 
-    async def _caller(self, directory: str) -> Caller:
-        return await self._sessions.get(self._session_of(directory))
 
-    async def _copy(self, directory: str) -> ContextCopy | None:
-        return await last_copy(
-            self._builds.context_copies,
-            self._sessions,
-            self._session_of(directory),
-            directory,
-            space_of(self._options.build_args),
-            self._options.shared_keys.get(directory, ""),
-        )
+def _add_lines(
+    error: SampanError, source: DockerfileText, where: SourceRange | None = None
+) -> SampanError:
+    """Return the failure with the lines that it names itself, or else with those of `where`."""
+    where = getattr(error, "where", None) or where
+    detail = where and source_detail(source.name, source.text, where.first_line, where.last_line)
+    return build_failure(error, [detail] if detail else [])

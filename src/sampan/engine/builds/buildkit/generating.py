@@ -16,24 +16,19 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.builder.build_spec import BuildSpec
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
 from sampan.builder.executor import ExecStep
-from sampan.builder.lower.stage import DEFAULT_PATH, Parts
+from sampan.builder.lower.stage import DEFAULT_PATH
 from sampan.builder.ops.exec import CommandFailed, make_mount_points
+from sampan.builder.ops.tools import Parts
 from sampan.builder.results import State
 from sampan.builder.step_mounts import PlannedMount
 from sampan.engine.builds.buildkit.attesting import SBOM_TYPE, Attested, Scan
-from sampan.engine.builds.buildkit.borrowing import borrow
 from sampan.engine.builds.buildkit.build_call import BuildCall
-from sampan.engine.builds.buildkit.failures import build_failure, build_text
-from sampan.engine.builds.buildkit.llb_build import NOTHING
-from sampan.engine.builds.buildkit.sessions import Sessions
+from sampan.engine.builds.buildkit.failures import build_failure
+from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.vertices import VertexProgress
-from sampan.engine.builds.builds import Builds
-from sampan.engine.builds.remote import UrlDownloader
 from sampan.errors import InvalidArgument, SampanError
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import random_id
 from sampan.linux.beneath import open_regular_beneath
 from sampan.oci.digest import Digest
@@ -62,49 +57,26 @@ class _Statement(msgspec.Struct):
     subject: list[msgspec.Raw] | None = None
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Generators:
-    builds: Builds
-    sessions: Sessions
-
-    async def scan(
-        self, attested: Attested, images: Iterable[Image], call: BuildCall, host: HostSettings
-    ) -> Mapping[Digest, tuple[Scan, ...]]:
-        """By the images' ids. Raises CallFailed."""
-        found = {}
-        for image in images:
-            name = f"[{image.spec.platform}] generating sbom using {attested.generator}"
-            vertex = call.vertices.begin(name)
-            try:
-                found[image.id] = await self._scan(attested, image, call, host, vertex)
-            except SampanError as error:
-                vertex.fail(build_text(error))
-                raise build_failure(error) from error
-            vertex.done()
-        return found
-
-    async def _scan(
-        self,
-        attested: Attested,
-        image: Image,
-        call: BuildCall,
-        host: HostSettings,
-        vertex: VertexProgress,
-    ) -> tuple[Scan, ...]:
-        spec = BuildSpec(dockerfile=NOTHING, build_args={}, labels={}, host=host)
-        async with (
-            self.builds.scratch_directory() as scratch,
-            borrow(self.sessions, call.session, scratch, policy=call.policy) as borrowed,
-        ):
-            builder = self.builds.builder(
-                borrowed.credentials, space=call.space, policy=borrowed.policy
-            )
-            generator = await builder.base_images.resolve(
-                attested.generator, platform=None, pull=False, emit=call.vertices.stage(0)
-            )
-            downloader = UrlDownloader(scratch, self.builds.workers, borrowed.lent)
-            async with builder.opened(spec, downloader=downloader, scratch=scratch) as (parts, _):
-                return await _run(parts, generator, image, attested, vertex)
+async def run_generator(
+    jobs: BuildJobs,
+    attested: Attested,
+    images: Iterable[Image],
+    call: BuildCall,
+    host: HostSettings,
+) -> Mapping[Digest, tuple[Scan, ...]]:
+    """Run the generator on each image; return the scans by image id. Raises CallFailed."""
+    found = {}
+    for image in images:
+        name = f"[{image.spec.platform}] generating sbom using {attested.generator}"
+        try:
+            with call.vertices.begin(name) as vertex:
+                async with jobs.open(call) as job:
+                    generator = await job.resolve_image(attested.generator)
+                    parts, _ = await job.open_steps(host)
+                    found[image.id] = await _run(parts, generator, image, attested, vertex)
+        except SampanError as error:
+            raise build_failure(error) from error
+    return found
 
 
 async def _run(

@@ -17,20 +17,13 @@ from typing import Any
 
 import msgspec
 
-from sampan.builder.build_spec import BuildSpec
-from sampan.builder.dockerfile.stages import Dockerfile
 from sampan.builder.executor import ExecStep
 from sampan.builder.lower.stage import DEFAULT_PATH
 from sampan.builder.results import State
-from sampan.engine.builds.buildkit.borrowing import borrow
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
-from sampan.engine.builds.buildkit.failures import build_failure
+from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.engine.builds.buildkit.options import ATTEST
-from sampan.engine.builds.buildkit.sessions import Sessions
-from sampan.engine.builds.builds import Builds
-from sampan.engine.builds.remote import UrlDownloader
 from sampan.errors import InvalidArgument, SampanError, Unsupported
-from sampan.lib.dataclass import dataclass
 from sampan.lib.gobool import BOOLEANS
 from sampan.lib.ids import random_id
 from sampan.oci.reference import parse_reference
@@ -71,69 +64,29 @@ def is_built_in(name: str) -> bool:
     return reference.path in {BUILT_IN, f"{BUILT_IN}-upstream"}
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ImageFrontends:
-    builds: Builds
-    sessions: Sessions
+async def run_frontend_image(
+    job: BuildJob, talking: "Talking", attributes: Mapping[str, str], worker: WorkerRecord
+) -> None:
+    """Run a frontend's image until it has returned a result, or ends.
 
-    async def run(
-        self,
-        name: str,
-        attributes: Mapping[str, str],
-        call: BuildCall,
-        *,
-        methods: Mapping[str, Handler],
-        worker: WorkerRecord,
-        returned: asyncio.Future[FrontendResult | None],
-    ) -> None:
-        """Until it has returned something, or ends. Raises CallFailed: it is no frontend, can't do
-        what the client counts on, or there is no such image."""
-        spec = BuildSpec(
-            dockerfile=Dockerfile((), (), "\\"),
-            build_args={},
-            labels={},
-            host=HostSettings(Memory=_MEMORY_BYTES),
-            name=call.name,
+    Raises NoFrontend, MissingCapability, and what pulling the image raises.
+    """
+    attributes = {name: one for name, one in attributes.items() if not name.startswith(ATTEST)}
+    image = await job.resolve_image(talking.name)
+    _check_capabilities(talking.name, image, attributes, job.call)
+    parts, _ = await job.open_steps(HostSettings(Memory=_MEMORY_BYTES))
+    async with parts.workspaces.writable(State(image), runs=True) as work:
+        step = ExecStep(
+            id=random_id(),
+            rootfs=work.path,
+            argv=tuple(image.spec.config.Entrypoint or (_DEFAULT_PROGRAM,)),
+            env=_environment(image, attributes, job.call.session, worker),
+            cwd=image.spec.config.WorkingDir or "/",
+            user="",
+            network=_network_of(image),
+            talk=talking.talk,
         )
-        vertex = call.vertices.begin(f"[internal] run frontend {name}")
-        try:
-            async with (
-                self.builds.scratch_directory() as scratch,
-                borrow(self.sessions, call.session, scratch, policy=call.policy) as borrowed,
-            ):
-                downloader = UrlDownloader(scratch, self.builds.workers, borrowed.lent)
-                builder = self.builds.builder(
-                    borrowed.credentials, space=call.space, policy=borrowed.policy
-                )
-                opened = builder.opened(spec, downloader=downloader, scratch=scratch)
-                async with opened as (parts, _):
-                    image = await builder.base_images.resolve(
-                        name, platform=None, pull=False, emit=call.vertices.stage(0)
-                    )
-                    _check_capabilities(name, image, attributes, call)
-                    state = State(image)
-                    async with parts.workspaces.writable(state, runs=True) as work:
-                        talking = Talking(name, methods, returned)
-                        step = ExecStep(
-                            id=random_id(),
-                            rootfs=work.path,
-                            argv=tuple(image.spec.config.Entrypoint or (_DEFAULT_PROGRAM,)),
-                            env=_environment(image, attributes, call.session, worker),
-                            cwd=image.spec.config.WorkingDir or "/",
-                            user="",
-                            network=_network_of(image),
-                            talk=talking.talk,
-                        )
-                        await talking.run(parts.session.run(step, talking.note))
-        except SampanError as error:
-            vertex.fail(error.message)
-            raise build_failure(error) from error
-        vertex.done()
-
-
-def for_image_frontend(attributes: Mapping[str, str]) -> dict[str, str]:
-    """Attestations are made here, whatever the frontend is."""
-    return {name: value for name, value in attributes.items() if not name.startswith(ATTEST)}
+        await talking.run(parts.session.run(step, talking.note))
 
 
 class Talking:
@@ -145,7 +98,7 @@ class Talking:
         methods: Mapping[str, Handler],
         returned: asyncio.Future[FrontendResult | None],
     ) -> None:
-        self._name = name
+        self.name = name
         self._methods = {path: self._counted(method) for path, method in methods.items()}
         self._returned = returned
         self._said: deque[str] = deque(maxlen=_SAID_LINES)
@@ -183,7 +136,7 @@ class Talking:
                 task.cancel()
             await asyncio.wait([running, watching])
         if not self._returned.done():
-            raise NoFrontend(self._name, "; ".join([reason, *self._said]))
+            raise NoFrontend(self.name, "; ".join([reason, *self._said]))
 
     async def _end_of(self, running: asyncio.Future[int]) -> str:
         try:

@@ -13,8 +13,7 @@ import msgspec
 
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount, Sharing
 from sampan.builder.ops.exec import CommandFailed, FailedStep, Program
-from sampan.builder.ops.states import state_of
-from sampan.builder.results import LeftState, State
+from sampan.builder.results import LeftState, State, state_of
 from sampan.engine.builds.builds import LEFT_LAYERS
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import random_id

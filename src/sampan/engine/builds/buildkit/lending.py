@@ -18,15 +18,20 @@ from contextlib import suppress
 from pathlib import Path
 
 from sampan.errors import SampanError
+from sampan.registry.keychain import ANONYMOUS, Credentials
+from sampan.registry.settings import HUB_DOMAIN, HUB_REGISTRY
 from sampan.rpc.calls import Caller, CallFailed, Exchange, ask
 from sampan.wire.buildkit.common import BytesMessage, Code
 from sampan.wire.buildkit.protobuf import decode, encode
 from sampan.wire.buildkit.session import (
     CHECK_AGENT,
+    CREDENTIALS,
     FORWARD_AGENT,
     SECRET,
     SSH_ID_HEADER,
     CheckAgentRequest,
+    CredentialsReply,
+    CredentialsRequest,
     SecretReply,
     SecretRequest,
 )
@@ -35,6 +40,25 @@ CallerOfBuild = Callable[[], Awaitable[Caller]]
 
 _ABSENT = frozenset({Code.NOT_FOUND, Code.UNIMPLEMENTED})
 _READ_BYTES = 32 << 10
+
+
+class SessionCredentials:
+    """See build_bases.CredentialSource."""
+
+    def __init__(self, caller: Callable[[], Awaitable[Caller]]) -> None:
+        self._caller = caller
+
+    async def for_domain(self, domain: str) -> Credentials:
+        caller = await self._caller()
+        if not caller.supports(CREDENTIALS):
+            return ANONYMOUS
+        host = HUB_REGISTRY if domain == HUB_DOMAIN else domain
+        reply = decode(
+            CredentialsReply, await ask(caller, CREDENTIALS, encode(CredentialsRequest(host)))
+        )
+        if reply.Username:
+            return Credentials(reply.Username, reply.Secret)
+        return Credentials(identity_token=reply.Secret) if reply.Secret else ANONYMOUS
 
 
 class SessionSecrets:

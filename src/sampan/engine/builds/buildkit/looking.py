@@ -1,42 +1,26 @@
-"""What clients look into before they build: the files of a repository or of a URL.
+"""Stat, read and list the files of a build's results and of its containers. All functions block.
 
-    LLBBridge.Solve(definition of one source)  ->  a reference, the source is fetched
-    StatFile(reference, "Dockerfile.rego")     ->  what is there, or "no such file or directory"
-    ReadFile(reference, "docker-bake.hcl")     ->  its content
-
-buildx asks for a policy beside each remote Dockerfile like that, and reads remote bake files. Other
-definitions are solved (llb_build.py). What is fetched goes away with the build.
+A tree lies still. In a container, programs may put links anywhere meanwhile, so each path is opened
+beneath the mount's root and nothing is looked up by name afterwards.
 """
 
-from collections.abc import Sequence
-from contextlib import AsyncExitStack
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import msgspec
 
 from sampan.builder.dockerfile.glob import matcher
-from sampan.builder.git_url import GitUrl, check_git_url
-from sampan.builder.results import State
 from sampan.builder.trees import Found, Tree, resolve
-from sampan.engine.builds.buildkit.borrowing import borrow
-from sampan.engine.builds.buildkit.sessions import Sessions
-from sampan.engine.builds.buildkit.uploads import Uploads
-from sampan.engine.builds.builds import Builds, remote_context
-from sampan.engine.builds.remote import UrlDownloader
-from sampan.errors import InvalidArgument, NotFound, Unsupported
-from sampan.lib.tarstream import Kind
-from sampan.lib.workers import Workers
-from sampan.wire.buildkit.common import Definition, SourceOp
-from sampan.wire.buildkit.llb import LlbOp
-from sampan.wire.buildkit.protobuf import decode
+from sampan.errors import InvalidArgument, NotFound
+from sampan.lib.fileentry import entry_of, kind_of
+from sampan.lib.tarstream import Entry, Kind
+from sampan.linux.beneath import open_beneath, open_regular_beneath
+from sampan.wire.buildkit.gateway import FileRange
 
-_GIT = "git://"
-_FULL_URL = "git.fullurl"
-_WEB = ("http://", "https://")
-_SOURCE_AND_END = 2
 READ_LIMIT = 16 << 20
-
-
-class LlbUnsupported(Unsupported):
-    def __init__(self) -> None:
-        super().__init__("this source of LLB is not supported")
 
 
 class NothingThere(NotFound):
@@ -44,76 +28,8 @@ class NothingThere(NotFound):
         super().__init__(f"lstat {path}: no such file or directory")
 
 
-def find_remote(definition: Definition) -> GitUrl | str:
-    """The one source that a definition is about: a repository or a URL. Pure.
-
-    Raises LlbUnsupported, BadGitUrl.
-    """
-    found = [decode(LlbOp, op) for op in definition.ops]
-    sources = [one.source for one in found if one.source is not None and one.source.identifier]
-    if len(sources) != 1 or len(found) > _SOURCE_AND_END:
-        raise LlbUnsupported
-    return address_of(sources[0])
-
-
-def address_of(source: SourceOp) -> GitUrl | str:
-    if source.identifier.startswith(_WEB):
-        return source.identifier
-    if not source.identifier.startswith(_GIT):
-        raise LlbUnsupported
-    bare, _, fragment = source.identifier.partition("#")
-    remote = source.attrs.get(_FULL_URL, "") or f"https://{bare.removeprefix(_GIT)}"
-    ref, _, subdir = fragment.partition(":")
-    return check_git_url(GitUrl(remote, ref, subdir))
-
-
-class Looking:
-    """Fetches sources; `stack` is the build's, with which they go away."""
-
-    def __init__(self, *, builds: Builds, sessions: Sessions, workers: Workers) -> None:
-        self._builds = builds
-        self._sessions = sessions
-        self._workers = workers
-
-    async def fetch(self, address: GitUrl | str, session: str, stack: AsyncExitStack) -> Tree:
-        """Raises what the server says."""
-        scratch = await stack.enter_async_context(self._builds.scratch_directory())
-        async with borrow(self._sessions, session, scratch) as borrowed:
-            downloader = UrlDownloader(scratch, self._workers, borrowed.lent)
-            if isinstance(address, GitUrl):
-                path = await downloader.clone(address, keep_git_dir=False, checksum="")
-            else:
-                path = await downloader.context(address)
-        tree, _ = await self._workers.run(remote_context, path, scratch, "")
-        return stack.enter_context(tree)
-
-    def uploads(self, session: str, stack: AsyncExitStack) -> Uploads:
-        """What the client sends as a stream."""
-        return Uploads(
-            lambda: self._sessions.get(session),
-            lambda: stack.enter_async_context(self._builds.scratch_directory()),
-            self._workers,
-        )
-
-    async def open(self, state: State, stack: AsyncExitStack) -> Tree:
-        """What was built."""
-        return await stack.enter_async_context(self._builds.files_of(state))
-
-    async def stat(self, tree: Tree, path: str) -> Found:
-        """Raises NothingThere."""
-        return await self._workers.run(_find, tree, path)
-
-    async def read(self, tree: Tree, path: str, span: Sequence[int]) -> bytes:
-        """`span` is offset and length, 0 for all. Raises NothingThere, InvalidArgument."""
-        return await self._workers.run(_read, tree, path, span)
-
-    async def list(self, tree: Tree, path: str, pattern: str) -> Sequence[Found]:
-        """What is in a folder; `pattern` is for names, "" for all. Raises NothingThere."""
-        return await self._workers.run(_list, tree, path, pattern)
-
-
-def _list(tree: Tree, path: str, pattern: str) -> Sequence[Found]:
-    folder = _find(tree, path)
+def list_tree(tree: Tree, path: str, pattern: str) -> list[Entry]:
+    folder = _resolve(tree, path)
     if folder.entry.kind is not Kind.DIRECTORY:
         raise InvalidArgument(f"readdir {path}: not a directory")
     matches = matcher(pattern) if pattern else None
@@ -123,23 +39,93 @@ def _list(tree: Tree, path: str, pattern: str) -> Sequence[Found]:
             continue
         inside = f"{folder.path}/{name}" if folder.path else name
         entry = tree.find(inside)
-        found += [Found(inside, entry)] if entry is not None else []
+        found += [_shorten(entry)] if entry is not None else []
     return found
 
 
-def _find(tree: Tree, path: str) -> Found:
+def stat_tree(tree: Tree, path: str) -> Entry:
+    """Return the entry at `path`, links followed, under its last name. Raises NothingThere."""
+    return _shorten(_resolve(tree, path).entry)
+
+
+def _shorten(entry: Entry) -> Entry:
+    return msgspec.structs.replace(entry, name=entry.name.rpartition("/")[2])
+
+
+def _resolve(tree: Tree, path: str) -> Found:
     found = resolve(tree, path.strip("/"))
     if found is None:
         raise NothingThere(path)
     return found
 
 
-def _read(tree: Tree, path: str, span: Sequence[int]) -> bytes:
-    entry = _find(tree, path).entry
+def read_tree(tree: Tree, path: str, span: FileRange) -> bytes:
+    entry = _resolve(tree, path).entry
     if entry.kind is not Kind.REGULAR:
         raise InvalidArgument(f"read {path}: is not a file")
     if entry.size_bytes > READ_LIMIT:
         raise InvalidArgument(f"read {path}: is too large")
-    offset, length = span
+    offset, length = span.Offset, span.Length
     data = b"".join(tree.data(entry))[offset:]
     return data[:length] if length else data
+
+
+def stat_file(root: Path, path: str) -> Entry:
+    """Links are followed, inside the mount. Raises NothingThere."""
+    with _opened(root, path, os.O_PATH) as held:
+        return _entry(path.rstrip("/").rpartition("/")[2], os.fstat(held))
+
+
+def read_file(root: Path, path: str, span: FileRange) -> bytes:
+    """`span` is offset and length, 0 for all. Raises NothingThere, InvalidArgument."""
+    offset, length = span.Offset, span.Length
+    if min(offset, length) < 0:
+        raise InvalidArgument(f"read {path}: invalid range")
+    try:
+        held = open_regular_beneath(root, path)
+    except FileNotFoundError:
+        raise NothingThere(path) from None
+    except OSError as error:
+        raise InvalidArgument(f"read {path}: {error.strerror}") from error
+    with os.fdopen(held, "rb") as file:
+        file.seek(offset)
+        data = file.read(length or READ_LIMIT + 1)
+    if len(data) > READ_LIMIT:
+        raise InvalidArgument(f"read {path}: is too large")
+    return data
+
+
+def list_folder(root: Path, path: str, pattern: str) -> list[Entry]:
+    """`pattern` is for names, "" for all. Raises NothingThere, InvalidArgument."""
+    matches = matcher(pattern) if pattern else None
+    found = []
+    with _opened(root, path, os.O_RDONLY | os.O_DIRECTORY) as folder:
+        for name in sorted(os.listdir(folder)):  # noqa: PTH208 - of a descriptor
+            if matches is not None and not matches(name):
+                continue
+            with suppress(FileNotFoundError):  # gone meanwhile
+                facts = os.stat(name, dir_fd=folder, follow_symlinks=False)
+                link = os.readlink(name, dir_fd=folder) if stat.S_ISLNK(facts.st_mode) else ""
+                found.append(_entry(name, facts, link))
+    return found
+
+
+@contextmanager
+def _opened(root: Path, path: str, flags: int) -> Iterator[int]:
+    try:
+        held = open_beneath(root, path, flags)
+    except NotADirectoryError:
+        raise InvalidArgument(f"readdir {path}: not a directory") from None
+    except OSError as error:
+        raise NothingThere(path) from error
+    try:
+        yield held
+    finally:
+        os.close(held)
+
+
+def _entry(name: str, facts: os.stat_result, link: str = "") -> Entry:
+    kind = kind_of(facts)
+    if kind is None:
+        raise InvalidArgument(f"{name} is a socket")
+    return entry_of(name, facts, kind, link=link)

@@ -10,9 +10,7 @@ ours has one source operation that names the image by its id.
 """
 
 import asyncio
-import hashlib
 from collections.abc import Mapping
-from pathlib import Path
 
 from sampan.builder.git_url import parse_git_url
 from sampan.builder.llb.lower import RESULT
@@ -20,14 +18,11 @@ from sampan.builder.named import Named, NamedFiles, NamedImage, NamedState
 from sampan.builder.results import State
 from sampan.builder.trees import Tree
 from sampan.engine.builds.buildkit.context import ClientFiles, FetchedContext
-from sampan.engine.builds.builds import remote_context
-from sampan.engine.builds.remote import UrlDownloader
+from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.urlsecrets import hide_credentials
-from sampan.lib.workers import Workers
-from sampan.oci.digest import Digest
-from sampan.store.images import ImageStore
+from sampan.oci.digest import Digest, sha256_of
 from sampan.wire.buildkit.common import Definition, Op, OpInput, OpMetadata, SourceOp
 from sampan.wire.buildkit.protobuf import decode, encode
 
@@ -43,19 +38,16 @@ class UnknownInput(InvalidArgument):
 
 
 def definition_of(state: State) -> Definition | None:
-    """None for an empty result."""
-    if state.image is None:
-        return None
-    source = encode(Op(source=SourceOp(f"{_RESULT}{state.image.id}")))
-    digest = f"sha256:{hashlib.sha256(source).hexdigest()}"
-    ops = [source, encode(Op(inputs=[OpInput(digest)]))]
-    return Definition(ops, {digest: OpMetadata()})
+    return None if state.image is None else _define(f"{_RESULT}{state.image.id}")
 
 
 def failed_definition(name: str) -> Definition:
-    """In a failed result's place: what uses it fails with the same words."""
-    source = encode(Op(source=SourceOp(f"{_FAILED}{name}")))
-    digest = f"sha256:{hashlib.sha256(source).hexdigest()}"
+    return _define(f"{_FAILED}{name}")
+
+
+def _define(identifier: str) -> Definition:
+    source = encode(Op(source=SourceOp(identifier)))
+    digest = sha256_of(source)
     return Definition([source, encode(Op(inputs=[OpInput(digest)]))], {digest: OpMetadata()})
 
 
@@ -75,57 +67,45 @@ def is_result(definition: Definition) -> bool:
 
 @dataclass(slots=True, eq=False, repr=False)
 class RemoteContext:
-    """See ops.source.Context. A repository or an archive, which lives as long as `files`."""
+    """See ops.source.Context. A repository or an archive, which lives as long as the job."""
 
     url: str
-    owner: "NamedContexts"
-    files: ClientFiles
+    job: BuildJob
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     _tree: Tree | None = None
 
     async def tree(self, *, whole: bool) -> Tree:
-        owner = self.owner
         async with self._lock:
             if self._tree is None:
-                path = await owner.downloader.context(self.url)
-                tree, _ = await owner.workers.run(remote_context, path, owner.scratch, "")
-                self._tree = self.files.stack.enter_context(tree)
+                self._tree, _ = await self.job.open_context(
+                    await self.job.downloader.context(self.url)
+                )
             return self._tree
 
 
-@dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class NamedContexts:
-    """`inputs` are the results that came with the request."""
-
-    images: ImageStore
-    inputs: Mapping[str, Definition]
-    downloader: UrlDownloader
-    scratch: Path
-    workers: Workers
-
-    def resolve(self, named: Mapping[str, str], files: ClientFiles) -> dict[str, Named]:
-        """Blocking. Raises Unsupported, UnknownInput."""
-        return {name: self._meaning(name, value, files) for name, value in named.items()}
-
-    def _meaning(self, name: str, value: str, files: ClientFiles) -> Named:
+def resolve_named(named: Mapping[str, str], files: ClientFiles) -> dict[str, Named]:
+    """Return the meaning of each `context:NAME`. Blocks. Raises Unsupported, UnknownInput."""
+    found: dict[str, Named] = {}
+    for name, value in named.items():
         if value.startswith(_IMAGE):
-            return NamedImage(value.removeprefix(_IMAGE))
-        if value.startswith(_LOCAL):
+            found[name] = NamedImage(value.removeprefix(_IMAGE))
+        elif value.startswith(_LOCAL):
             directory = value.removeprefix(_LOCAL)
-            return NamedFiles(FetchedContext(files, directory, ignore=None, only=None))
-        if value.startswith(_INPUT):
-            return NamedState(self.result(value.removeprefix(_INPUT)))
-        if parse_git_url(value) is not None or value.startswith(("http://", "https://")):
-            return NamedFiles(RemoteContext(value, self, files))
-        shown = hide_credentials(value)
-        raise Unsupported(f"the named context {name}={shown} is not supported by this engine")
+            found[name] = NamedFiles(FetchedContext(files, directory, ignore=None, only=None))
+        elif value.startswith(_INPUT):
+            found[name] = NamedState(get_input(files.job, value.removeprefix(_INPUT)))
+        elif parse_git_url(value) is not None or value.startswith(("http://", "https://")):
+            found[name] = NamedFiles(RemoteContext(value, files.job))
+        else:
+            shown = hide_credentials(value)
+            raise Unsupported(f"the named context {name}={shown} is not supported by this engine")
+    return found
 
-    def result(self, key: str) -> State:
-        """Blocking. Raises UnknownInput."""
-        definition = self.inputs.get(key)
-        for op in definition.ops if definition is not None else ():
-            source = decode(Op, op).source
-            if source is not None and source.identifier.startswith(_RESULT):
-                digest = Digest(source.identifier.removeprefix(_RESULT))
-                return State(self.images.get(digest))
-        raise UnknownInput(key)
+
+def get_input(job: BuildJob, key: str) -> State:
+    """Return another build's result, which came with the request. Blocks. Raises UnknownInput."""
+    for op in job.call.inputs.get(key, Definition()).ops:
+        source = decode(Op, op).source
+        if source is not None and source.identifier.startswith(_RESULT):
+            return State(job.builds.images.get(Digest(source.identifier.removeprefix(_RESULT))))
+    raise UnknownInput(key)

@@ -22,7 +22,7 @@ from collections.abc import Mapping
 import msgspec
 
 from sampan.engine.builds.buildkit.attesting import Attested, parse_attested
-from sampan.engine.builds.buildkit.questions import QUESTIONS
+from sampan.engine.builds.buildkit.describing import QUESTIONS
 from sampan.engine.builds.caches import REGISTRY, CacheOption
 from sampan.engine.builds.request import KEEP_GIT_ARGUMENT, is_true
 from sampan.errors import InvalidArgument, Unsupported

@@ -15,17 +15,21 @@ from sampan.engine.builds.buildkit.annotations import (
     annotations_for,
     annotations_of,
 )
-from sampan.engine.builds.buildkit.build_result import BuildResult
+from sampan.engine.builds.buildkit.build_call import BuildResult
 from sampan.engine.builds.buildkit.evidence import Evidence
 from sampan.engine.builds.buildkit.exporter_attributes import form_of, is_on
 from sampan.engine.builds.buildkit.naming import Naming, names_of
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
+from sampan.oci import manifest as manifests
+from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
+from sampan.oci.manifest import Manifest
 from sampan.store.content import ContentStore
-from sampan.store.images import ImageStore, Named
+from sampan.store.image_manifest import find_manifest
+from sampan.store.images import Image, ImageStore, Named
 from sampan.store.index_writer import IndexWriter, Part
-from sampan.store.leases import Lease
+from sampan.store.leases import Lease, Leases
 from sampan.wire.buildkit.control import Exporter
 
 NO_NAMES = Naming()
@@ -114,3 +118,41 @@ def _check_docker_types(result: BuildResult, exporter: Exporter) -> None:
         raise OnlyOci("attestations")
     if any(annotations_for(exporter, level) for level in (INDEX, INDEX_ENTRY, MANIFEST_ENTRY)):
         raise OnlyOci("annotations")
+
+
+class ManifestWriter:
+    """Its methods block."""
+
+    def __init__(self, images: ImageStore, content: ContentStore, leases: Leases) -> None:
+        self._images = images
+        self._content = content
+        self._leases = leases
+
+    def describe(self, image: Image, annotations: dict[str, str], *, oci: bool = False) -> Image:
+        """The image with exactly these annotations, whatever a build of equal content gave it
+        before. `oci`: its manifest is one of OCI's, even without any."""
+        known = find_manifest(self._content, image)
+        if known is None or not image.built_here:
+            if not annotations and not oci:
+                return image  # one that was pulled keeps its own
+        elif known.annotations == (annotations or msgspec.UNSET):
+            return image
+        config = self._content.read(image.id)
+        document = Manifest(
+            mediaType=mediatypes.OCI_MANIFEST,
+            config=Descriptor(mediaType=mediatypes.OCI_CONFIG, digest=image.id, size=len(config)),
+            layers=image.layers,
+            annotations=annotations or msgspec.UNSET,
+        )
+        data = manifests.encode(document)
+        with self._leases.hold():
+            blob = self._content.put(data)
+            return self._images.add(
+                config,
+                image.layers,
+                size_bytes=image.size_bytes,
+                manifest=Descriptor(
+                    mediaType=mediatypes.OCI_MANIFEST, digest=blob.digest, size=len(data)
+                ),
+                built_here=image.built_here,
+            )

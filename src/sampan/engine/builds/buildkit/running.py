@@ -8,7 +8,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import Any, Self, TypeVar
+from typing import Any, ParamSpec, Self, TypeVar
 
 from sampan.builder.trees import Tree
 from sampan.engine.builds.buildkit.attesting import Facts
@@ -24,10 +24,11 @@ from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.cleanup import shielded
 from sampan.lib.ids import random_id
 from sampan.oci.reference import parse_reference
-from sampan.rpc.calls import failure
+from sampan.rpc.calls import CallFailed, failure
 from sampan.wire.buildkit.common import Code, Definition, Status
 from sampan.wire.buildkit.control import CacheOptions, SolveRequest
 
+Arguments = ParamSpec("Arguments")
 Done = TypeVar("Done")
 
 WAIT_S = 10.0
@@ -69,9 +70,7 @@ class RunningBuild:
         self.work: set[asyncio.Task[Any]] = set()  # ends with the build at the latest
         self.ended = False
         self.attributes: dict[str, str] = {}  # of the frontend that ran last
-        self.limits: dict[
-            str, str
-        ] = {}  # of the client, which a frontend in a container can't lift
+        self.limits: dict[str, str] = {}  # the client's, which a frontend can't lift
         self.facts: Facts | None = None  # of what is exported
 
     def for_frontend(self, inputs: Mapping[str, Definition]) -> Self:
@@ -100,11 +99,21 @@ class RunningBuild:
             host=host_settings(self.limits),
         )
 
-    async def within(self, begin: Callable[[], Coroutine[Any, Any, Done]]) -> Done:
+    def check_result(self, identifier: str) -> None:
+        """Raise the failure that stands in the place of that result, if there is one."""
+        if identifier in self.failures:
+            raise CallFailed(self.failures[identifier])
+
+    async def within(
+        self,
+        work: Callable[Arguments, Coroutine[Any, Any, Done]],
+        *args: Arguments.args,
+        **kwargs: Arguments.kwargs,
+    ) -> Done:
         """Raises CallFailed when the build has ended, or does."""
         if self.ended:
             raise failure(Code.CANCELLED, "the build has ended")
-        task = asyncio.ensure_future(begin())
+        task = asyncio.ensure_future(work(*args, **kwargs))
         self.work.add(task)
         task.add_done_callback(self.work.discard)
         try:

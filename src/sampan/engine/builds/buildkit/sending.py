@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Hashable, Iterator
 
 import msgspec
 
-from sampan.builder.trees import Tree, walk
+from sampan.builder.trees import PieceReader, Tree, walk
 from sampan.errors import Unsupported
 from sampan.lib.bridge import Writable
 from sampan.lib.fileentry import NANOS
@@ -79,22 +79,9 @@ def write_tar(tree: Tree, latest_ns: int | None, out: Writable) -> None:
     writer = TarWriter(out)
     for entry in _entries(tree, latest_ns):
         in_seconds = entry.mtime_ns // NANOS * NANOS
-        data = _Pieces(tree.data(entry)) if entry.kind is Kind.REGULAR else None
+        data = PieceReader(tree.data(entry)) if entry.kind is Kind.REGULAR else None
         writer.add(msgspec.structs.replace(entry, mtime_ns=in_seconds), data)
     writer.finish()
-
-
-class _Pieces:
-    """See tarstream.Readable."""
-
-    def __init__(self, pieces: Iterator[bytes | memoryview]) -> None:
-        self._pieces = pieces
-        self._rest = memoryview(b"")
-
-    def read(self, size: int, /) -> bytes | memoryview:
-        piece = self._rest or memoryview(next(self._pieces, b""))
-        self._rest = piece[size:]
-        return piece[:size]
 
 
 def _entries(tree: Tree, latest_ns: int | None) -> list[Entry]:

@@ -18,11 +18,10 @@ from contextlib import suppress
 
 import msgspec
 
-from sampan.builder.entitlements import ALLOWED, check_grants
+from sampan.builder.entitlements import check_grants
 from sampan.engine.builds.buildkit.attesting import Facts, make_provenance
 from sampan.engine.builds.buildkit.bridge import Bridge
-from sampan.engine.builds.buildkit.build_call import FrontendResult
-from sampan.engine.builds.buildkit.build_result import BuildResult
+from sampan.engine.builds.buildkit.build_call import BuildResult, FrontendResult
 from sampan.engine.builds.buildkit.exporting import ResultExporter, exporters_of
 from sampan.engine.builds.buildkit.failures import build_failure
 from sampan.engine.builds.buildkit.history import BuildHistory, Ended
@@ -30,6 +29,7 @@ from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.engine.builds.caches import check_targets
 from sampan.errors import NotFound, SampanError, Unsupported
 from sampan.lib.cleanup import shielded
+from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import finish
 from sampan.rpc.calls import status_of
 from sampan.store.attestations import PREDICATE, STATEMENT
@@ -38,27 +38,17 @@ from sampan.wire.buildkit.control import SolveRequest, StatusResponse
 from sampan.wire.buildkit.history import HistoryRecord
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Solves:
     """In memory only: a build doesn't outlive the daemon."""
 
-    def __init__(
-        self,
-        *,
-        bridge: Bridge,
-        exporter: ResultExporter,
-        history: BuildHistory,
-        allowed: frozenset[str] = ALLOWED,
-    ) -> None:
-        """`allowed` are the entitlements that clients can grant."""
-        self._allowed = allowed
-        self._history = history
-        self._bridge = bridge
-        self._running = bridge.running
-        self._exporter = exporter
+    bridge: Bridge
+    exporter: ResultExporter
+    history: BuildHistory
 
     async def solve(self, request: SolveRequest) -> Mapping[str, str]:
         """Raises CallFailed with what the client or the frontend said, Unsupported."""
-        build = await self._running.begin(request)
+        build = await self.bridge.begin(request)
         record = HistoryRecord(
             Ref=request.Ref,
             Frontend=request.Frontend,
@@ -67,9 +57,9 @@ class Solves:
         )
         error: Status | None = None
         if not request.Internal:
-            self._history.begin(record)
+            self.history.begin(record)
         try:
-            answer = await self._solve(build, request)
+            answer = await self._build_and_export(build, request)
             record.ExporterResponse = dict(answer)
             return answer
         except SampanError as failed:
@@ -101,7 +91,7 @@ class Solves:
                 error=error,
                 attestations=self._told(request.Ref, build.facts),
             )
-            await shielded(lambda: self._history.end(ended), what="a build's record")
+            await shielded(lambda: self.history.end(ended), what="a build's record")
 
     def _told(self, reference: str, facts: Facts | None) -> list[tuple[str, dict[str, str], bytes]]:
         """How it was made: the history knows it of each build."""
@@ -110,10 +100,12 @@ class Solves:
         kind, predicate = make_provenance(facts, reference=reference, digests={})
         return [(STATEMENT, {PREDICATE: kind}, msgspec.json.encode(predicate))]
 
-    async def _solve(self, build: RunningBuild, request: SolveRequest) -> Mapping[str, str]:
+    async def _build_and_export(
+        self, build: RunningBuild, request: SolveRequest
+    ) -> Mapping[str, str]:
         exporters = exporters_of(request)  # before anything is built for nothing
         try:
-            check_grants(request.Entitlements, self._allowed)
+            check_grants(request.Entitlements, self.bridge.allowed)
         except SampanError as error:
             raise build_failure(error) from error
         if request.SourcePolicy:
@@ -121,17 +113,17 @@ class Solves:
         check_targets(build.exports)
         wanted: FrontendResult | None
         if request.Frontend:
-            wanted = await self._bridge.run(
+            wanted = await self.bridge.run_frontend(
                 build, request.Frontend, request.FrontendAttrs, request.FrontendInputs
             )
         elif request.definition is not None:
-            wanted = await self._bridge.run_definition(build, request.definition)
+            wanted = await self.bridge.run_definition(build, request.definition)
         else:
             wanted = await build.returned
         if wanted is None:
             return {}
         build.facts = wanted.facts
-        answers = {**wanted.answers, **await self._bridge.export_caches(build, wanted)}
+        answers = {**wanted.answers, **await self.bridge.export_caches(build, wanted)}
         if wanted.state.image is None:
             return {name: value.decode() for name, value in wanted.metadata.items()}
         states = wanted.platforms or {wanted.state.image.spec.platform: wanted.state}
@@ -146,18 +138,18 @@ class Solves:
             facts=wanted.facts,
             epoch_ns=wanted.epoch_ns,
         )
-        answer = await self._exporter.export(
+        answer = await self.exporter.export(
             result, exporters, session=build.session, vertices=build.vertices
         )
         return {**answer, **answers}
 
     async def watch(self, reference: str) -> AsyncIterator[StatusResponse]:
         """Of a build that runs, or of one in the history. Raises NoBuild."""
-        if reference not in self._running:
+        if reference not in self.bridge.running:
             with suppress(NotFound):
-                for update in await self._history.updates(reference):
+                for update in await self.history.updates(reference):
                     yield update
                 return
-        build = await self._running.get(reference)
+        build = await self.bridge.running.get(reference)
         async for update in build.log.watch():
             yield update

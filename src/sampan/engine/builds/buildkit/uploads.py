@@ -13,7 +13,6 @@ from urllib.parse import urlsplit
 
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.bridge import Readable, consumed
-from sampan.lib.workers import Workers
 from sampan.rpc.calls import Caller
 from sampan.wire.buildkit.common import BytesMessage
 from sampan.wire.buildkit.protobuf import decode
@@ -49,7 +48,7 @@ class PostedUploads:
             if self._meetings.get(identifier) is meeting:
                 del self._meetings[identifier]
 
-    async def take(self, url: str, path: Path, workers: Workers) -> None:
+    async def take(self, url: str, path: Path) -> None:
         """Write the upload that `url` means to `path`. Raises UploadMissing."""
         identifier = url.removeprefix(POSTED_URL)
         meeting = self._meetings.setdefault(identifier, _Meeting())
@@ -57,7 +56,7 @@ class PostedUploads:
             async with asyncio.timeout(MEETING_TIMEOUT_S):
                 body = await meeting.body
             meeting.begun.set()
-            await _write(body, path, workers)
+            await _write(body, path)
         except TimeoutError:
             raise UploadMissing from None
         finally:
@@ -82,11 +81,10 @@ class Uploads:
     frontend may want it again that the Dockerfile in it has named."""
 
     def __init__(
-        self, get_caller: Callable[[], Awaitable[Caller]], make_folder: MakeFolder, workers: Workers
+        self, get_caller: Callable[[], Awaitable[Caller]], make_folder: MakeFolder
     ) -> None:
         self._get_caller = get_caller
         self._make_folder = make_folder
-        self._workers = workers
         self._taken: dict[str, Path] = {}
         self._lock = asyncio.Lock()
 
@@ -95,19 +93,19 @@ class Uploads:
         async with self._lock:
             if url not in self._taken:
                 path = await self._make_folder() / "upload"
-                await take_upload(await self._get_caller(), url, path, self._workers)
+                await take_upload(await self._get_caller(), url, path)
                 self._taken[url] = path
             return self._taken[url]
 
 
-async def take_upload(caller: Caller, url: str, path: Path, workers: Workers) -> None:
+async def take_upload(caller: Caller, url: str, path: Path, _workers: object = None) -> None:
     """Write the upload to `path`. Raises Unsupported, CallFailed, SessionLost."""
     if not caller.supports(UPLOAD):
         raise Unsupported("the client's session has no upload")
-    await _write(_pieces(caller, url), path, workers)
+    await _write(_pieces(caller, url), path)
 
 
-async def _write(pieces: AsyncIterator[bytes], path: Path, workers: Workers) -> None:
+async def _write(pieces: AsyncIterator[bytes], path: Path) -> None:
     def write(feed: Readable) -> None:
         with path.open("xb") as out:
             while piece := feed.read(1 << 20):

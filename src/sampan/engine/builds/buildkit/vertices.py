@@ -7,14 +7,16 @@ stages run side by side; what happens beside them goes through `begin`.
 """
 
 import hashlib
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Mapping, Sequence
+from typing import Any, Self
 
 from sampan.builder import progress
 from sampan.builder.dockerfile.source import SourceRange
-from sampan.engine.builds.buildkit.explaining import explanation
+from sampan.builder.progress import Changed, Reason
+from sampan.engine.builds.buildkit.failures import build_text
 from sampan.engine.builds.buildkit.linting import rule_url
 from sampan.engine.builds.buildkit.status_log import StatusLog
+from sampan.errors import SampanError
 from sampan.lib import gotime
 from sampan.wire.buildkit.common import Position, Range, SourceInfo, Timestamp, timestamp
 from sampan.wire.buildkit.control import (
@@ -47,6 +49,16 @@ class VertexProgress:
         self._begun: dict[str, Timestamp] = {}
         self._told_ns = 0
         self._tell()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if isinstance(error, SampanError):
+            self.fail(build_text(error))
+        elif error is not None:
+            self.fail(str(error) or "context canceled")
+        self.done()
 
     def done(self) -> None:
         self._end("")
@@ -107,8 +119,8 @@ class VertexProgress:
 class Vertices:
     """See progress.BuildEmit. `reference` is the build's own; it keeps digests of builds apart."""
 
-    def __init__(self, log: StatusLog, reference: str, *, explain: bool = False) -> None:
-        self.explain = explain
+    def __init__(self, log: StatusLog, reference: str) -> None:
+        self.explain = False
         self._log = log
         self._reference = reference
         self._count = 0
@@ -262,3 +274,39 @@ def _pulling(step: VertexProgress, message: Mapping[str, Any]) -> None:
         done=finished,
         name=status.lower(),
     )
+
+
+SHOWN = 5
+
+_NAMED = {
+    Changed.BASE: "base image {name} changed",
+    Changed.SOURCE: "{name}, which files come from, changed",
+    Changed.FILE_ADDED: "file {name} added",
+    Changed.FILE_CHANGED: "file {name} changed",
+    Changed.FILE_REMOVED: "file {name} removed",
+    Changed.ARGUMENT: "build argument {name} changed",
+    Changed.ENVIRONMENT: "environment variable {name} changed",
+    Changed.SETTING: "{name} changed",
+}
+
+
+def explanation(reasons: Sequence[Reason]) -> str:
+    told = [_told(reason) for reason in reasons[:SHOWN]]
+    rest = len(reasons) - SHOWN
+    if rest > 0:
+        told.append(f"and {rest} more")
+    return ", ".join(told)
+
+
+def _told(reason: Reason) -> str:
+    form = _NAMED.get(reason.changed)
+    text = form.format(name=reason.name) if form and reason.name else str(reason.changed.value)
+    if reason.before or reason.after:
+        return f"{text} ({_short(reason.before)} -> {_short(reason.after)})"
+    return text
+
+
+def _short(value: str) -> str:
+    if value.startswith("sha256:"):
+        return value[: len("sha256:") + 12]
+    return value or "unset"

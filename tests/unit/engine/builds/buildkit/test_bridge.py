@@ -1,6 +1,7 @@
 """What a frontend in a container may not do: reach other builds, or more than its client allows."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,45 +13,28 @@ from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.wire.buildkit.control import SolveRequest
 
 
-class Frontend:
-    async def build(self, frontend, attributes, call):
-        self.attributes, self.call = attributes, call
+@pytest.fixture
+def run(monkeypatch):
+    """run(build_of, *requests) returns what the built-in frontend was asked last."""
+    asked = SimpleNamespace()
+
+    async def build_dockerfile(jobs, posted, frontend, attributes, call):
+        asked.attributes, asked.call = attributes, call
         return FrontendResult()
 
+    async def main(build_of, *requests):
+        bridge = Bridge(jobs=None, posted=None, worker=None, make_methods=None)
+        build = build_of(RunningBuild(SolveRequest(Ref="a")))
+        for attributes in requests:
+            await bridge.run_frontend(build, "dockerfile.v0", attributes, {})
+            build = build.for_frontend({})
+        return asked
 
-class NothingToSee:
-    def uploads(self, session, stack):
-        return None
-
-
-def run(build_of, *requests):
-    """What the built-in frontend is asked for after these requests."""
-
-    async def main():
-        frontend = Frontend()
-        bridge = Bridge(
-            frontend=frontend,
-            images=None,
-            looking=NothingToSee(),
-            llb=None,
-            worker=None,
-            containers=None,
-            generators=None,
-        )
-        client = RunningBuild(SolveRequest(Ref="a"))
-        build = build_of(client)
-        try:
-            for attributes in requests:
-                await bridge.run(build, "dockerfile.v0", attributes, {})
-                build = build.for_frontend({})
-        finally:
-            await client.end()
-        return frontend
-
-    return asyncio.run(main())
+    monkeypatch.setattr("sampan.engine.builds.buildkit.bridge.build_dockerfile", build_dockerfile)
+    return lambda *given: asyncio.run(main(*given))
 
 
-def test_a_frontend_stays_in_the_cache_space_of_its_build():
+def test_a_frontend_stays_in_the_cache_space_of_its_build(run):
     def place(client):
         client.space = "alice"
         return client
@@ -59,7 +43,7 @@ def test_a_frontend_stays_in_the_cache_space_of_its_build():
     assert found.attributes[f"build-arg:{SPACE_ARGUMENT}"] == found.call.space == "alice"
 
 
-def test_a_frontend_gets_the_hosts_network_only_if_its_client_has_it():
+def test_a_frontend_gets_the_hosts_network_only_if_its_client_has_it(run):
     wish = {"force-network-mode": "host"}
     with pytest.raises(NotEntitled, match=r"network\.host is not allowed"):
         run(lambda client: client.for_frontend({}), wish)
@@ -68,7 +52,7 @@ def test_a_frontend_gets_the_hosts_network_only_if_its_client_has_it():
     assert run(lambda client: client, wish, wish, wish).attributes["force-network-mode"] == "host"
 
 
-def test_a_frontend_stays_within_the_limits_of_its_client():
+def test_a_frontend_stays_within_the_limits_of_its_client(run):
     client = {"memory": "100", "cgroup-parent": "mine"}
     found = run(lambda build: build, client, {"memory": "0", "cpuquota": "5"}, {"memory": "9"})
     assert (found.attributes["memory"], found.attributes["cgroup-parent"]) == ("100", "mine")

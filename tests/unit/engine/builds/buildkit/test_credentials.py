@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from sampan.engine.builds.buildkit.credentials import SessionCredentials
+from sampan.engine.builds.buildkit.lending import SessionCredentials
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.wire.buildkit.protobuf import decode, encode
 from sampan.wire.buildkit.session import CREDENTIALS, CredentialsReply, CredentialsRequest

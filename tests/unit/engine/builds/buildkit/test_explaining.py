@@ -1,8 +1,8 @@
 """Reasons of a missed cache in words."""
 
 from sampan.builder.progress import Changed, Reason
-from sampan.engine.builds.buildkit.explaining import explanation
 from sampan.engine.builds.buildkit.linting import rule_url
+from sampan.engine.builds.buildkit.vertices import explanation
 
 
 def test_reasons_name_their_inputs():

@@ -7,45 +7,25 @@ from contextlib import suppress
 import pytest
 
 from sampan.engine.builds.buildkit import image_frontends
+from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.bridge_methods import SERVICE, make_methods
-from sampan.engine.builds.buildkit.build_call import FrontendResult
 from sampan.engine.builds.buildkit.image_frontends import NoFrontend, Talking, is_built_in
 from sampan.engine.builds.buildkit.worker import WorkerFacts
 from sampan.rpc.calls import ask
 from sampan.rpc.connection import GrpcConnection
 from sampan.rpc.nested import Piped
 from sampan.wire.buildkit.common import Code, Status
+from sampan.wire.buildkit.control import SolveRequest
 from sampan.wire.buildkit.gateway import PongResponse, ReturnRequest
 from sampan.wire.buildkit.protobuf import decode, encode
 
 
-class Client:
-    """The services at the engine's end, as the program sees them."""
-
-    def __init__(self, connection):
-        self._connection = connection
-
-    def call(self, method, metadata=()):
-        return self._connection.call(method, metadata)
-
-
-class Bridge:
-    def __init__(self, returned):
-        self._returned = returned
-        self.failures = []
-
-    async def finish(self, reference, request):
-        if request.error is not None:
-            self.failures.append((reference, request.error.message))
-        self._returned.set_result(FrontendResult())
-
-
 async def _run(frontend, *, code=0):
     """`frontend` plays the program: it gets the streams of its standard input and output."""
-    returned = asyncio.get_running_loop().create_future()
-    bridge = Bridge(returned)
+    bridge = Bridge(jobs=None, posted=None, worker=None, make_methods=None)
+    build = await bridge.begin(SolveRequest(Ref="frontend-1"))
     methods = make_methods(bridge, WorkerFacts(lambda: ""), "frontend-1")
-    talking = Talking("my/frontend", methods, returned)
+    talking = Talking("my/frontend", methods, build.returned)
 
     async def program():
         ours, theirs = socket.socketpair()
@@ -63,25 +43,23 @@ async def _run(frontend, *, code=0):
         return code
 
     await talking.run(program())
-    return bridge
+    return build.returned
 
 
 async def _good(reader, writer, _talking):
     pipes = Piped(reader, writer)
     connection = GrpcConnection(pipes, calls_out=True, methods={})
     moving = asyncio.ensure_future(pipes.run())
-    client = Client(connection)
-    pong = decode(PongResponse, await ask(client, f"{SERVICE}Ping", b""))
+    pong = decode(PongResponse, await ask(connection, f"{SERVICE}Ping", b""))
     assert "diffop" in {one.ID for one in pong.LLBCaps}
     request = ReturnRequest(error=Status(Code.UNKNOWN, "no such target"))
-    await ask(client, f"{SERVICE}Return", encode(request))
+    await ask(connection, f"{SERVICE}Return", encode(request))
     connection.close()
     await moving
 
 
 def test_a_frontend_calls_the_engine_and_returns():
-    bridge = asyncio.run(_run(_good))
-    assert bridge.failures == [("frontend-1", "no such target")]
+    assert asyncio.run(_run(_good)).exception().message == "no such target"
 
 
 def test_a_program_that_ends_without_a_result_is_none():

@@ -3,7 +3,6 @@
 import asyncio
 
 from sampan.engine.builds.buildkit.uploads import POSTED_URL, PostedUploads
-from sampan.lib.workers import Workers
 
 
 async def body(data):
@@ -18,7 +17,7 @@ def test_an_upload_that_no_build_took_is_forgotten(tmp_path):
         left.cancel()
         await asyncio.wait([left])
         again = asyncio.create_task(posted.offer("b", body(b"new")))
-        await posted.take(f"{POSTED_URL}b", tmp_path / "context", Workers())
+        await posted.take(f"{POSTED_URL}b", tmp_path / "context")
         await again
 
     asyncio.run(main())

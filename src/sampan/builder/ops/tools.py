@@ -1,0 +1,31 @@
+"""The services that the operations of one build share."""
+
+from sampan.builder.executor import StepSession
+from sampan.builder.exporters import ImageExporter, NewLayer, StepRecord
+from sampan.builder.fetched import Downloader
+from sampan.builder.results import State
+from sampan.builder.step_mounts import StepMounts
+from sampan.builder.workspace import Workspaces
+from sampan.lib.dataclass import dataclass
+from sampan.lib.workers import Workers
+from sampan.oci.platform import Platform
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Parts:
+    """What ops are made with; one per build."""
+
+    session: StepSession
+    workspaces: Workspaces
+    exporter: ImageExporter
+    downloader: Downloader
+    workers: Workers
+    platform: Platform
+    network_mode: str
+    hostname: str
+    step_mounts: StepMounts
+    entitlements: frozenset[str]
+
+    async def commit(self, state: State, layer: NewLayer | None, record: StepRecord) -> State:
+        """Store the image of a step that continues `state`; this is the step's commit point."""
+        return await self.workers.run(self.exporter.commit, state, layer, record)

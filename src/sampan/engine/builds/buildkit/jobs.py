@@ -1,0 +1,147 @@
+"""One piece of work within a build: a Dockerfile, a definition, a container, a scan.
+
+A job has a scratch directory and the client's secrets, ssh agents, passwords and policy. A request
+without a session (a program that only posts its context) has none of the latter.
+"""
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from sampan.builder.build import Builder
+from sampan.builder.build_spec import BuildSpec
+from sampan.builder.cache import Made
+from sampan.builder.cache_import import Source
+from sampan.builder.cache_space import SPACE_ARGUMENT
+from sampan.builder.context import ContextTree
+from sampan.builder.dockerfile.stages import Dockerfile
+from sampan.builder.given_secrets import Lent
+from sampan.builder.ops.tools import Parts
+from sampan.builder.results import State
+from sampan.builder.solver import Solver
+from sampan.engine.builds.bases import CredentialSource, GivenCredentials
+from sampan.engine.builds.buildkit.build_call import BuildCall
+from sampan.engine.builds.buildkit.client_store import cache_stores
+from sampan.engine.builds.buildkit.lending import SessionAgents, SessionCredentials, SessionSecrets
+from sampan.engine.builds.buildkit.options import DEFAULT_HOSTNAME
+from sampan.engine.builds.buildkit.policing import SessionPolicy
+from sampan.engine.builds.buildkit.sessions import Sessions
+from sampan.engine.builds.builds import Builds, remote_context
+from sampan.engine.builds.caches import INLINE, LOCAL, CacheOption
+from sampan.engine.builds.remote import UrlDownloader
+from sampan.errors import SampanError
+from sampan.lib.cleanup import shielded
+from sampan.lib.dataclass import dataclass
+from sampan.store.images import Image
+from sampan.wire.containers import HostSettings
+
+
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
+class BuildJob:
+    """The means of one job. Whatever is put on `stack` is released when the job ends."""
+
+    builds: Builds
+    sessions: Sessions
+    call: BuildCall
+    stack: AsyncExitStack
+    scratch: Path
+    lent: Lent
+    credentials: CredentialSource
+    policy: SessionPolicy | None
+    downloader: UrlDownloader
+
+    def make_builder(
+        self, imports: Sequence[Source] = (), found: dict[str, Image] | None = None
+    ) -> Builder:
+        """Return a builder that also uses the caches `imports`, and adds base images to `found`."""
+        space, policy = self.call.space, self.policy
+        return self.builds.builder(
+            self.credentials, imports=imports, space=space, found=found, policy=policy
+        )
+
+    async def resolve_image(self, name: str) -> Image:
+        """Return an image that is to be run, and pull it if it isn't here."""
+        bases, emit = self.make_builder().base_images, self.call.vertices.stage(0)
+        return await bases.resolve(name, platform=None, pull=False, emit=emit)
+
+    async def open_steps(
+        self, host: HostSettings, imports: Sequence[Source] = ()
+    ) -> tuple[Parts, Solver]:
+        """Prepare for steps that come from no Dockerfile, and run with the settings `host`."""
+        spec = BuildSpec(
+            dockerfile=Dockerfile((), (), "\\"),
+            build_args={SPACE_ARGUMENT: self.call.space},
+            labels={},
+            host=host,
+            lent=self.lent,
+            entitlements=self.call.entitlements,
+            hostname=DEFAULT_HOSTNAME,
+            keep=self.call.keep,
+        )
+        builder = self.make_builder(imports)
+        opened = builder.opened(spec, downloader=self.downloader, scratch=self.scratch)
+        return await self.stack.enter_async_context(opened)
+
+    async def open_context(self, path: Path, dockerfile: str = "") -> tuple[ContextTree, str]:
+        """Read a fetched directory, tar or Dockerfile; return it and its Dockerfile's name."""
+        tree, name = await self.builds.workers.run(remote_context, path, self.scratch, dockerfile)
+        return self.stack.enter_context(tree), name
+
+    async def import_caches(self, wanted: Sequence[CacheOption]) -> list[Source]:
+        """Read the caches of --cache-from; warn of each that can't be read."""
+        warn, stores = self.call.vertices.warn, cache_stores(self.sessions, self.call.session)
+        return await self.builds.caches.sources(wanted, self.credentials, warn, stores)
+
+    async def export_caches(self, steps: Sequence[Made], states: Sequence[State]) -> dict[str, str]:
+        """Write the caches of --cache-to, except inline ones; return the answers for the client."""
+        call = self.call
+        answers: dict[str, str] = {}
+        write, stores = self.builds.caches.write, cache_stores(self.sessions, call.session)
+        for target in call.exports:
+            if target.kind == INLINE:
+                continue
+            try:
+                with call.vertices.begin(f"exporting cache to {target.kind}"):
+                    answer = await write(target, steps, states, self.credentials, stores)
+            except SampanError as error:
+                if not target.may_fail:
+                    raise
+                call.vertices.warn(f"the build cache was not written: {error.message}")
+                continue
+            answers.update(answer)
+            if answer and sum(one.kind == LOCAL for one in call.exports) > 1:  # BuildKit has one
+                answers[f"cache.manifest:{target.get('dest')}"] = answer["cache.manifest"]
+        return answers
+
+
+@dataclass(frozen=True, slots=True)
+class BuildJobs:
+    builds: Builds
+    sessions: Sessions
+
+    @asynccontextmanager
+    async def open(self, call: BuildCall) -> AsyncIterator[BuildJob]:
+        """Begin a job; at its end close the sockets of agents and remove its directory."""
+        async with self.builds.scratch_directory() as scratch, AsyncExitStack() as stack:
+            lent, policy = Lent(), None
+            credentials: CredentialSource = GivenCredentials({})
+            if call.session:
+                get_caller = partial(self.sessions.get, call.session)
+                agents = SessionAgents(get_caller, scratch)
+                stack.push_async_callback(shielded, agents.aclose, what="ssh agents of a build")
+                lent = Lent(SessionSecrets(get_caller), agents)
+                credentials = SessionCredentials(get_caller)
+                if call.policy:
+                    policy = SessionPolicy(partial(self.sessions.get, call.policy))
+            yield BuildJob(
+                builds=self.builds,
+                sessions=self.sessions,
+                call=call,
+                stack=stack,
+                scratch=scratch,
+                lent=lent,
+                credentials=credentials,
+                policy=policy,
+                downloader=UrlDownloader(scratch, self.builds.workers, lent, policy),
+            )
