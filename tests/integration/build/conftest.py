@@ -1,11 +1,14 @@
 """Builds with the real client, from a context that a test lays out."""
 
 import subprocess
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
 from integration.harness import ROOT, docker_cli
+from integration.registry.registry_parts import Server
 
 PROGRAMS = {
     "docker-buildx": ROOT / ".cache/tools/cli-plugins/docker-buildx",
@@ -29,13 +32,32 @@ def put(folder: Path, files: dict[str, bytes]) -> None:
 
 @pytest.fixture
 def built(engine, context):
-    """built(dockerfile, *options, files={...}) -> CompletedProcess, by the classic protocol."""
+    """built(dockerfile, *options, files={...}, on=engine) builds by the classic protocol."""
 
-    def run(dockerfile, *options, files=None, check=True):
+    def run(dockerfile, *options, files=None, check=True, on=engine):
         put(context, {"Dockerfile": dockerfile.encode(), **(files or {})})
-        return engine.docker("build", *options, context, check=check)
+        return on.docker("build", *options, context, check=check)
 
     return run
+
+
+@pytest.fixture
+def buildkit(engine, context, monkeypatch):
+    """As `built`, with `sampan build` in the context's directory."""
+    monkeypatch.chdir(context)
+
+    def run(dockerfile, *options, files=None, on=engine, **more):
+        put(context, {"Dockerfile": dockerfile.encode(), **(files or {})})
+        return on.sampan("build", *options, ".", **more)
+
+    return run
+
+
+@pytest.fixture(scope="module")
+def registry(tmp_path_factory):
+    """HOST:PORT of a docker-registry process."""
+    with closing(Server(tmp_path_factory.mktemp("registry"))) as server:
+        yield server.host
 
 
 @pytest.fixture

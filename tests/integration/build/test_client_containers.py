@@ -1,288 +1,170 @@
 """Containers of clients that drive a build: programs in results, and in what a failed step left."""
 
 import asyncio
-import json
 import os
 import pty
 import re
 import signal
 import subprocess
-import time
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 
 import pytest
 
-from integration.build.test_llb import IMAGE, define, program
-from integration.build.test_looking import BRIDGE, BUILD, connected
+from integration.build.driver import ALL, driving
+from integration.build.remains import processes
+from integration.build.test_llb import IMAGE, program
 from integration.harness import ROOT
-from sampan.client.api import Client
-from sampan.client.transport import Endpoint
+from integration.killing import wait_until
 from sampan.errors import SampanError
 from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit import gateway
-from sampan.wire.buildkit.common import Empty
-from sampan.wire.buildkit.control import SolveRequest
 from sampan.wire.buildkit.llb import ExecMeta, ExecMount
 from sampan.wire.buildkit.processes import (
-    ExecMessage,
     FdMessage,
     InitMessage,
-    NewContainerRequest,
     ReleaseContainerRequest,
     ResizeMessage,
     SignalMessage,
 )
-from sampan.wire.buildkit.protobuf import decode, encode
+from sampan.wire.buildkit.protobuf import decode
 
 pytestmark = pytest.mark.integration
 
 BUILDX = ROOT / ".cache/tools/cli-plugins/docker-buildx"
-ALL = bytes([0, 1, 2])
+SLEEP = "sleep 98765"
 
 
-class Driver:
-    """One build that its client drives, and the call for its programs."""
-
-    def __init__(self, control, programs):
-        self._control = control
-        self._programs = programs
-
-    async def ask(self, method, request, kind=Empty):
-        async with self._control.call(f"{BRIDGE}{method}", BUILD) as call:
-            await call.send(encode(request))
-            await call.finish()
-            return decode(kind, await call.receive() or b"")
-
-    async def solve(self, *ops):
-        """The name of the result."""
-        request = gateway.FrontendRequest(definition=define(*ops))
-        return (await self.ask("Solve", request, gateway.FrontendResponse)).result.ref.id
-
-    async def container(self, result, name="c", **more):
-        mounts = [ExecMount(dest="/", resultID=result)]
-        await self.ask("NewContainer", NewContainerRequest(name, mounts, **more))
-
-    async def say(self, name, **what):
-        await self._programs.send(encode(ExecMessage(name, **what)))
-
-    async def begin(self, *args, name="p", container="c", **more):
-        init = InitMessage(container, ExecMeta(args=list(args), cwd="/"), ALL, **more)
-        await self.say(name, Init=init)
-        assert (await self.hear()).Started is not None
-
-    async def hear(self):
-        return decode(ExecMessage, await self._programs.receive())
-
-    async def end(self):
-        """(standard output, standard error, exit)"""
-        said, ended = {1: b"", 2: b""}, None
-        while True:
-            message = await self.hear()
-            if message.File is not None:
-                said[message.File.Fd] += message.File.Data
-            elif message.Exit is not None:
-                ended = message.Exit
-            elif message.Done is not None:
-                return said[1], said[2], ended
-
-    async def run(self, *args, **more):
-        await self.begin(*args, **more)
-        return await self.end()
+async def test_programs_in_a_result(engine):
+    async with driving(engine) as build:
+        result = await build.solve((IMAGE, []), (program("sh", "-c", "echo made > /f"), [0]))
+        await build.container(result, hostname="here")
+        await build.begin("cat")  # the container's own
+        out, err, ended = await build.run(
+            "sh", "-c", "cat /f; hostname; echo no >&2; exit 7", name="second"
+        )
+        assert (out, err) == (b"made\nhere\n", b"no\n")
+        assert (ended.Code, ended.Error.message) == (7, "exit code: 7")
+        await build.begin("sh", "-c", "trap 'echo hup; exit' HUP; sleep 30 & wait", name="t")
+        await asyncio.sleep(0.3)
+        await build.say("t", Signal=SignalMessage("HUP"))
+        assert (await build.end())[0] == b"hup\n"
+        _, _, ended = await build.run("/nosuch", name="none")
+        assert ended.Code == 255
+        assert "nosuch" in ended.Error.message
+        await build.say("p", File=FdMessage(0, Data=b"typed"))
+        await build.say("p", File=FdMessage(0, EOF=True))
+        assert await build.end() == (b"typed", b"", decode(type(ended), b""))
+        _, _, ended = await build.run("true", name="late")
+        assert "first program has ended" in ended.Error.message
 
 
-@asynccontextmanager
-async def driving(engine):
-    client = Client(Endpoint(engine.host))
-    async with (
-        connected(client) as control,
-        control.call("/moby.buildkit.v1.Control/Solve") as solving,
-    ):
-        await solving.send(encode(SolveRequest(Ref="looks")))
-        async with control.call(f"{BRIDGE}ExecProcess", BUILD) as programs:
-            yield Driver(control, programs)
+async def test_a_terminal(engine):
+    async with driving(engine) as build:
+        await build.container(await build.solve((IMAGE, [])), Network=2)
+        await build.begin("sh", "-c", "read x; stty size; tty; ls /sys/class/net", Tty=True)
+        await build.say("p", Resize=ResizeMessage(33, 77))
+        await asyncio.sleep(0.3)
+        await build.say("p", File=FdMessage(0, Data=b"\n"))
+        out, _, _ = await build.end()
+        assert out.split() == [b"33", b"77", b"/dev/pts/0", b"lo"]
 
 
-def test_programs_in_a_result(engine):
-    async def main():
-        async with driving(engine) as build:
-            result = await build.solve((IMAGE, []), (program("sh", "-c", "echo made > /f"), [0]))
-            await build.container(result, hostname="here")
-            await build.begin("cat")  # the container's own
-            out, err, ended = await build.run(
-                "sh", "-c", "cat /f; hostname; echo no >&2; exit 7", name="second"
+async def test_what_a_failed_step_left(engine):
+    async with driving(engine) as build:
+        detail = await build.fail("echo half > /f; exit 3")
+        assert detail["op"]["exec"]["meta"]["args"][0] == "sh"
+        for name in ("one", "two"):  # each begins with what the step left
+            await build.container(detail["mountIDs"][0], name=name)
+            out, _, _ = await build.run(
+                "sh", "-c", "cat /f; echo more >> /f", name=name, container=name
             )
-            assert (out, err) == (b"made\nhere\n", b"no\n")
-            assert (ended.Code, ended.Error.message) == (7, "exit code: 7")
-            await build.begin("sh", "-c", "trap 'echo hup; exit' HUP; sleep 30 & wait", name="t")
-            await asyncio.sleep(0.3)
-            await build.say("t", Signal=SignalMessage("HUP"))
-            assert (await build.end())[0] == b"hup\n"
-            _, _, ended = await build.run("/nosuch", name="none")
-            assert ended.Code == 255
-            assert "nosuch" in ended.Error.message
-            await build.say("p", File=FdMessage(0, Data=b"typed"))
-            await build.say("p", File=FdMessage(0, EOF=True))
-            assert await build.end() == (b"typed", b"", decode(type(ended), b""))
-            _, _, ended = await build.run("true", name="late")
-            assert "first program has ended" in ended.Error.message
-
-    asyncio.run(main())
+            assert out == b"half\n"
+        request = gateway.ReadFileRequest("two", "/f")
+        found = await build.ask("ReadFileContainer", request, gateway.ReadFileResponse)
+        assert found.Data == b"half\nmore\n"
+        await build.container(detail["inputIDs"][0])
+        _, err, _ = await build.run("cat", "/f")
+        assert b"No such file" in err
 
 
-def test_a_terminal(engine):
-    async def main():
-        async with driving(engine) as build:
-            await build.container(await build.solve((IMAGE, [])), Network=2)
-            await build.begin("sh", "-c", "read x; stty size; tty; ls /sys/class/net", Tty=True)
-            await build.say("p", Resize=ResizeMessage(33, 77))
-            await asyncio.sleep(0.3)
-            await build.say("p", File=FdMessage(0, Data=b"\n"))
-            out, _, _ = await build.end()
-            assert out.split() == [b"33", b"77", b"/dev/pts/0", b"lo"]
-
-    asyncio.run(main())
-
-
-def test_what_a_failed_step_left(engine):
-    async def main():
-        async with driving(engine) as build:
-            failing = program("sh", "-c", "echo half > /f; exit 3")
-            result = await build.solve((IMAGE, []), (failing, [0]))
-            with pytest.raises(CallFailed, match="exit code: 3") as told:
-                await build.ask("Evaluate", gateway.EvaluateRequest(result))
-            detail = json.loads(told.value.status.details[-1].value)
-            assert detail["op"]["exec"]["meta"]["args"][0] == "sh"
-            for name in ("one", "two"):  # each begins with what the step left
-                await build.container(detail["mountIDs"][0], name=name)
-                out, _, _ = await build.run(
-                    "sh", "-c", "cat /f; echo more >> /f", name=name, container=name
-                )
-                assert out == b"half\n"
-            request = gateway.ReadFileRequest("two", "/f")
-            found = await build.ask("ReadFileContainer", request, gateway.ReadFileResponse)
-            assert found.Data == b"half\nmore\n"
-            await build.container(detail["inputIDs"][0])
-            _, err, _ = await build.run("cat", "/f")
-            assert b"No such file" in err
-
-    asyncio.run(main())
-
-
-def test_programs_joined_by_a_pipe_of_the_client(engine):
+async def test_programs_joined_by_a_pipe_of_the_client(engine):
     """It hears of the second one's start before the first one's output, which it reads later."""
-
-    async def main():
-        async with driving(engine) as build:
-            await build.container(await build.solve((IMAGE, [])))
-            await build.begin("cat")
-            for name in ("one", "two"):
-                init = InitMessage("c", ExecMeta(args=["echo", name], cwd="/"), ALL)
-                await build.say(name, Init=init)
-            heard = [await build.hear() for _ in range(2)]
-            assert [(one.ProcessID, one.Started is not None) for one in heard] == [
-                ("one", True),
-                ("two", True),
-            ]
-
-    asyncio.run(main())
+    async with driving(engine) as build:
+        await build.container(await build.solve((IMAGE, [])))
+        await build.begin("cat")
+        for name in ("one", "two"):
+            init = InitMessage("c", ExecMeta(args=["echo", name], cwd="/"), ALL)
+            await build.say(name, Init=init)
+        heard = [await build.hear() for _ in range(2)]
+        assert [(one.ProcessID, one.Started is not None) for one in heard] == [
+            ("one", True),
+            ("two", True),
+        ]
 
 
-def test_what_a_failed_step_wrote_to_its_mounts(engine):
-    async def main():
-        async with driving(engine) as build:
-            mount = ExecMount(dest="/m", input=-1, output=-1)
-            failing = program("sh", "-c", "echo half > /m/f; false", mounts=[mount])
-            result = await build.solve((IMAGE, []), (failing, [0]))
-            with pytest.raises(CallFailed) as told:
-                await build.ask("Evaluate", gateway.EvaluateRequest(result))
-            detail = json.loads(told.value.status.details[-1].value)
-            await build.container(detail["mountIDs"][1])
-            await build.begin("/nothing/there")
-            request = gateway.ReadFileRequest("c", "/f")
-            found = await build.ask("ReadFileContainer", request, gateway.ReadFileResponse)
-            assert found.Data == b"half\n"
-
-    asyncio.run(main())
+async def test_what_a_failed_step_wrote_to_its_mounts(engine):
+    async with driving(engine) as build:
+        mount = ExecMount(dest="/m", input=-1, output=-1)
+        detail = await build.fail("echo half > /m/f; false", mounts=[mount])
+        await build.container(detail["mountIDs"][1])
+        await build.begin("/nothing/there")
+        request = gateway.ReadFileRequest("c", "/f")
+        found = await build.ask("ReadFileContainer", request, gateway.ReadFileResponse)
+        assert found.Data == b"half\n"
 
 
-def test_links_of_a_container_lead_nowhere_else(engine, tmp_path):
+async def test_links_of_a_container_lead_nowhere_else(engine, tmp_path):
     (tmp_path / "secret").write_text("the machine's")
-
-    async def main():
-        async with driving(engine) as build:
-            await build.container(await build.solve((IMAGE, [])))
-            link = f"ln -s {tmp_path} /out; ln -s /../../../..{tmp_path}/secret /up; mkfifo /pipe"
-            await build.run("sh", "-c", link)
-            for path in ("/out/secret", "/up", "/pipe"):
-                with pytest.raises(CallFailed):
-                    await build.ask("ReadFileContainer", gateway.ReadFileRequest("c", path))
-            request = gateway.ReadDirRequest("c", "/", "out")
-            listed = await build.ask("ReadDirContainer", request, gateway.ReadDirResponse)
-            assert [one.linkname for one in listed.entries] == [str(tmp_path)]
-
-    asyncio.run(main())
+    async with driving(engine) as build:
+        await build.container(await build.solve((IMAGE, [])))
+        link = f"ln -s {tmp_path} /out; ln -s /../../../..{tmp_path}/secret /up; mkfifo /pipe"
+        await build.run("sh", "-c", link)
+        for path in ("/out/secret", "/up", "/pipe"):
+            with pytest.raises(CallFailed):
+                await build.ask("ReadFileContainer", gateway.ReadFileRequest("c", path))
+        request = gateway.ReadDirRequest("c", "/", "out")
+        listed = await build.ask("ReadDirContainer", request, gateway.ReadDirResponse)
+        assert [one.linkname for one in listed.entries] == [str(tmp_path)]
 
 
-def test_what_is_refused(engine):
-    async def main():
-        async with driving(engine) as build:
-            result = await build.solve((IMAGE, []))
-            with pytest.raises(CallFailed, match=r"network\.host is not allowed"):
-                await build.container(result, Network=1)
-            with pytest.raises(CallFailed, match="no such result nosuch"):
-                await build.container("nosuch")
+async def test_what_is_refused(engine):
+    async with driving(engine) as build:
+        result = await build.solve((IMAGE, []))
+        with pytest.raises(CallFailed, match=r"network\.host is not allowed"):
+            await build.container(result, Network=1)
+        with pytest.raises(CallFailed, match="no such result nosuch"):
+            await build.container("nosuch")
+        await build.container(result)
+        with pytest.raises(CallFailed, match="already exists"):
             await build.container(result)
-            with pytest.raises(CallFailed, match="already exists"):
-                await build.container(result)
-            _, _, ended = await build.run("true", Security=1)
-            assert ended.Error.message == "security.insecure is not allowed"
+        _, _, ended = await build.run("true", Security=1)
+        assert ended.Error.message == "security.insecure is not allowed"
+        await build.ask("ReleaseContainer", ReleaseContainerRequest("c"))
+        with pytest.raises(CallFailed, match="previously released"):
             await build.ask("ReleaseContainer", ReleaseContainerRequest("c"))
-            with pytest.raises(CallFailed, match="previously released"):
-                await build.ask("ReleaseContainer", ReleaseContainerRequest("c"))
-
-    asyncio.run(main())
 
 
-def _sleepers():
-    found = subprocess.run(["pgrep", "-f", "sleep 98765"], capture_output=True, check=False)
-    return found.stdout.split()
-
-
-def _wait_until(is_so):
-    deadline = time.monotonic() + 20
-    while not is_so():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-
-
-def test_nothing_runs_on_without_its_client(engine):
-    async def main():
-        async with driving(engine) as build:
-            await build.container(await build.solve((IMAGE, [])))
-            await build.begin("sleep", "98765")
-            _wait_until(_sleepers)
-
-    asyncio.run(main())
-    _wait_until(lambda: not _sleepers())
+async def test_nothing_runs_on_without_its_client(engine):
+    async with driving(engine) as build:
+        await build.container(await build.solve((IMAGE, [])))
+        await build.begin("sleep", "98765")
+        wait_until(lambda: processes(SLEEP), "nothing runs")
+    wait_until(lambda: not processes(SLEEP), "it runs on")
 
 
 def test_a_killed_daemon_ends_them_at_its_next_start(own_engine):
     async def main():
         async with driving(own_engine) as build:
-            failing = program("sh", "-c", "echo half > /f; false")
-            result = await build.solve((IMAGE, []), (failing, [0]))
-            with pytest.raises(CallFailed) as told:
-                await build.ask("Evaluate", gateway.EvaluateRequest(result))
-            detail = json.loads(told.value.status.details[-1].value)
+            detail = await build.fail("echo half > /f; false")
             await build.container(detail["mountIDs"][0])
             await build.begin("sleep", "98765")
-            _wait_until(_sleepers)
+            wait_until(lambda: processes(SLEEP), "nothing runs")
             own_engine.stop(signal.SIGKILL)
 
     with suppress(SampanError):  # the connection has ended
         asyncio.run(main())
     own_engine.start()
-    assert not _sleepers()
+    assert not processes(SLEEP)
     assert not list((own_engine.home / "exec" / "build" / "tasks").iterdir())
 
 

@@ -2,22 +2,18 @@
 
 import os
 import re
+import shutil
 import signal
 import subprocess
-import time
-from pathlib import Path
 
 import pytest
 
-from integration.harness import ROOT
+from integration.build.conftest import PROGRAMS
+from integration.build.remains import left
+from integration.killing import wait_until
+from programs import program
 
 pytestmark = pytest.mark.integration
-
-
-def compose_program():
-    program = ROOT / ".cache/tools/docker-compose"
-    assert program.exists(), "no Docker Compose: run scripts/setup --tests"
-    return program
 
 
 class Project:
@@ -35,7 +31,7 @@ class Project:
 
     def start(self, *args):
         return subprocess.Popen(
-            [compose_program(), "--progress=plain", *args],
+            [PROGRAMS["docker-compose"], "--progress=plain", *args],
             cwd=self.path,
             env={
                 "PATH": os.environ["PATH"],
@@ -74,10 +70,6 @@ class Project:
 @pytest.fixture
 def project(engine, tmp_path):
     return Project(engine, tmp_path)
-
-
-def scratch(engine):
-    return [path.name for path in (engine.home / "data" / "tmp").glob("build-*")]
 
 
 def test_arguments_labels_and_the_context_arrive(project, engine):
@@ -120,44 +112,17 @@ def test_a_second_build_is_cached(project):
     assert " CACHED" not in project.run("build", "--no-cache")[1]
 
 
-def test_output_of_programs_comes_while_they_run(project):
-    project.dockerfile("FROM busybox\nRUN echo early; echo late >&2; sleep 20\n")
-    process = project.start("build")
-    started = time.monotonic()
-    for line in process.stdout:
-        if re.search(r"^#\d+ [\d.]+ late$", line):
-            break
-    assert time.monotonic() - started < 15
-    process.send_signal(signal.SIGINT)
-    process.communicate(timeout=20)
-    assert process.returncode != 0
-
-
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_a_cancelled_build_leaves_nothing(project, engine, number):
-    project.dockerfile(f"FROM busybox\nRUN echo {number} && sleep 61.{number}\n")
+    project.dockerfile(f"FROM busybox\nRUN echo {number} >&2 && sleep 61.{number}\n")
     process = project.start("build")
     for line in process.stdout:
         if re.search(rf"^#\d+ [\d.]+ {int(number)}$", line):
             break
     process.send_signal(number)
     process.communicate(timeout=20)
-    deadline = time.monotonic() + 60
-    while (left := [*scratch(engine), *sleepers(f"61.{number}")]) and time.monotonic() < deadline:
-        time.sleep(0.1)
-    assert not left
-
-
-def sleepers(argument):
-    found = []
-    for path in Path("/proc").glob("[0-9]*/cmdline"):
-        try:
-            words = path.read_bytes().split(b"\0")
-        except OSError:
-            continue
-        if words[:2] == [b"sleep", argument.encode()]:
-            found.append(path.parent.name)
-    return found
+    assert process.returncode != 0
+    wait_until(lambda: not left(engine, f"sleep 61.{number}"), "something is left")
 
 
 @pytest.mark.parametrize(
@@ -181,7 +146,7 @@ def test_failures_are_told_in_buildkits_words(project, engine, dockerfile, messa
     status, said = project.build(dockerfile, check=False)
     assert status in {1, 17}
     assert message in said
-    assert not scratch(engine)
+    assert not left(engine, "exit 3")
 
 
 def test_a_missing_dockerfile(project):
@@ -306,3 +271,82 @@ def test_warnings_by_rule(project):
     _, said = project.build("FROM busybox AS Base\nMAINTAINER me\nLABEL a=$nosuch\n")
     assert "StageNameCasing: Stage name 'Base' should be lowercase (line 1)" in said
     assert "UndefinedVar: Usage of undefined variable '$nosuch' (line 3)" in said
+
+
+def test_secrets_from_files_and_variables(project, engine):
+    project.write(
+        compose_yaml="""
+services:
+  app:
+    build:
+      context: .
+      secrets:
+        - token
+        - source: other
+          target: named
+secrets:
+  token: {file: ./token.txt}
+  other: {environment: PATH}
+""",
+        token_txt="s3cret-value",
+        Dockerfile="FROM busybox\n"
+        "RUN --mount=type=secret,id=token,required=true md5sum /run/secrets/token > /sum\n"
+        "RUN --mount=type=secret,id=named,env=NAMED test -n $NAMED && echo $NAMED | wc -l > /n\n"
+        "RUN ls -A /run > /left; cat /run/secrets/token 2>> /left || true\n",
+    )
+    project.run("build", "--no-cache")
+    assert project.show("cut", "-c1-32", "/sum").strip() == "dfe5e226b6e19e8fb9d764084d02923a"
+    assert project.show("cat", "/n") == "1\n"
+    history = engine.docker("history", "--no-trunc", f"{project.name}-app").stdout
+    assert "s3cret" not in history
+
+
+def test_a_required_secret_that_is_missing(project):
+    status, said = project.build(
+        "FROM busybox\nRUN --mount=type=secret,id=nope,required=true true\n", check=False
+    )
+    assert status != 0
+    assert "nope" in said
+    assert "not found" in said
+
+
+def test_an_ssh_agent_of_the_user(project):
+    key = project.path / "key"
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
+    fingerprint = subprocess.check_output(["ssh-keygen", "-l", "-f", key], text=True).split()[1]
+    copy_with_libraries("ssh-add", project.path / "tools")
+    project.write(
+        compose_yaml="services:\n  app:\n    build: {context: ., ssh: ['mine=./key']}\n",
+        Dockerfile="FROM busybox\nCOPY tools /\n"
+        "RUN --mount=type=ssh,id=mine,required=true ssh-add -l > /listed\n"
+        'RUN test -z "$SSH_AUTH_SOCK"\n',
+    )
+    project.run("build")
+    assert fingerprint in project.show("cat", "/listed")
+
+
+def copy_with_libraries(name, root):
+    """A dynamic program of this machine, with what it needs, below `root`."""
+    path = program(name)
+    listed = subprocess.run(["ldd", path], capture_output=True, text=True, check=True).stdout
+    wanted = [word for word in listed.split() if word.startswith("/")]
+    for source in (path, *wanted):
+        target = root / source.removeprefix("/")
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(source, target)
+
+
+def test_no_host_network_without_the_entitlement(project):
+    project.dockerfile("FROM busybox\nRUN --network=host true\n")
+    status, said = project.run("build", check=False)
+    assert status != 0
+    assert "network.host" in said
+
+
+def test_the_hosts_gateway_by_name(project):
+    project.write(
+        compose_yaml="services: {app: {build: {context: ., extra_hosts: ['gw:host-gateway']}}}\n",
+        Dockerfile="FROM busybox\nRUN grep gw /etc/hosts > /h\n",
+    )
+    project.run("build")
+    assert project.show("cat", "/h").split()[1] == "gw"

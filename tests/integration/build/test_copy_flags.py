@@ -7,47 +7,36 @@ import tarfile
 
 import pytest
 
+from tarballs import member, packed
+
 pytestmark = pytest.mark.integration
 
-LIST = ("sh", "-c", "cd /o && find . | sort | tr '\\n' ' '")
+
+COPIES = [
+    ("COPY --parents a/b/x.txt a/y.md /o/", ". ./a ./a/b ./a/b/x.txt ./a/y.md"),
+    ("COPY --parents ./a/./b/x.txt /o", ". ./b ./b/x.txt"),
+    ("COPY --parents **/*.txt /o/", ". ./a ./a/b ./a/b/x.txt ./top.txt"),
+    ("COPY --parents a/b /o/", ". ./a ./a/b ./a/b/x.txt ./a/b/z.go"),
+    ("COPY --exclude=*.md --exclude=**/*.go a /o/", ". ./b ./b/x.txt"),
+    ("COPY --exclude=top.* *.txt a /o/", ". ./b ./b/x.txt ./b/z.go ./y.md"),
+    ("COPY --parents --exclude=**/*.txt a /o/", ". ./a ./a/b ./a/b/z.go ./a/y.md"),
+    ("COPY --link a /o", ". ./b ./b/x.txt ./b/z.go ./y.md"),
+    ("ADD --link=true top.txt /o/n", ". ./n"),
+    ("ADD t.gz /o/", ". ./in"),
+    ("ADD --unpack=false t.gz /o/", ". ./t.gz"),
+    ("ADD --unpack t.gz /o/", ". ./in"),
+    ("COPY <<one <<two /o/\n1\none\n2\ntwo", ". ./one ./two"),
+]
 
 
-def archive(names):
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as out:
-        for name in names:
-            out.addfile(tarfile.TarInfo(name))
-    return gzip.compress(buffer.getvalue())
-
-
-@pytest.mark.parametrize(
-    ("line", "expected"),
-    [
-        ("COPY --parents a/b/x.txt a/y.md /o/", ". ./a ./a/b ./a/b/x.txt ./a/y.md"),
-        ("COPY --parents ./a/./b/x.txt /o", ". ./b ./b/x.txt"),
-        ("COPY --parents **/*.txt /o/", ". ./a ./a/b ./a/b/x.txt ./top.txt"),
-        ("COPY --parents a/b /o/", ". ./a ./a/b ./a/b/x.txt ./a/b/z.go"),
-        ("COPY --exclude=*.md --exclude=**/*.go a /o/", ". ./b ./b/x.txt"),
-        ("COPY --exclude=top.* *.txt a /o/", ". ./b ./b/x.txt ./b/z.go ./y.md"),
-        ("COPY --parents --exclude=**/*.txt a /o/", ". ./a ./a/b ./a/b/z.go ./a/y.md"),
-        ("COPY --link a /o", ". ./b ./b/x.txt ./b/z.go ./y.md"),
-        ("ADD --link=true top.txt /o/n", ". ./n"),
-        ("ADD t.gz /o/", ". ./in"),
-        ("ADD --unpack=false t.gz /o/", ". ./t.gz"),
-        ("ADD --unpack t.gz /o/", ". ./in"),
-        ("COPY <<one <<two /o/\n1\none\n2\ntwo", ". ./one ./two"),
-    ],
-)
-def test_what_is_copied(built, shown, line, expected):
-    files = {
-        "a/b/x.txt": b"",
-        "a/b/z.go": b"",
-        "a/y.md": b"",
-        "top.txt": b"",
-        "t.gz": archive(["in"]),
-    }
-    built(f"FROM busybox\n{line}\n", "-t", "t-flags", files=files)
-    assert shown("t-flags", *LIST).strip() == expected
+def test_what_is_copied(built, shown):
+    """Each line copies into a folder of its own."""
+    files = dict.fromkeys(("a/b/x.txt", "a/b/z.go", "a/y.md", "top.txt"), b"")
+    files["t.gz"] = gzip.compress(packed(member("in")))
+    lines = [line.replace(" /o", f" /o/{chr(97 + at)}") for at, (line, _) in enumerate(COPIES)]
+    built("\n".join(["FROM busybox", *lines]), "-t", "t-flags", files=files)
+    found = shown("t-flags", "sh", "-c", "for d in /o/*; do cd $d; echo $(find . | sort); done")
+    assert found.splitlines() == [expected for _, expected in COPIES]
 
 
 def test_modes_by_symbols(built, shown, context):

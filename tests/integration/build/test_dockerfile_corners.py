@@ -7,10 +7,6 @@ import pytest
 pytestmark = pytest.mark.integration
 
 
-def built_by_buildkit(engine, context, *options, check=True):
-    return engine.sampan("build", "--progress", "plain", *options, context, check=check)
-
-
 def test_a_script_runs_in_the_interpreter_that_it_names(built):
     dockerfile = "FROM busybox\nRUN <<'EOT'\n#!/bin/cat\n$HOME \\x\nEOT\nRUN <<EOT\ntrue $0\nEOT\n"
     done = built(dockerfile, "-t", "t-script")
@@ -44,32 +40,25 @@ def test_a_stage_that_only_a_trigger_names(built, shown, trigger):
     assert shown("t-triggered", "cat", "/f") == "there\n"
 
 
-def test_files_at_any_depth(engine, context, shown):
-    for name in ("src/a.txt", "src/x/b.txt", "src/x/y/c.txt", "src/no"):
-        (context / name).parent.mkdir(parents=True, exist_ok=True)
-        (context / name).write_text(name)
-    (context / "Dockerfile").write_text(
-        "FROM busybox\nCOPY --parents ./src/**/*.txt /p/\nCOPY **/c.txt /c\n"
-    )
-    built_by_buildkit(engine, context, "-t", "t-depth")
+def test_files_at_any_depth(buildkit, shown):
+    files = {name: name.encode() for name in ("s/a.txt", "s/x/b.txt", "s/x/y/c.txt", "s/no")}
+    dockerfile = "FROM busybox\nCOPY --parents ./s/**/*.txt /p/\nCOPY **/c.txt /c\n"
+    buildkit(dockerfile, "-t", "t-depth", files=files)
     found = shown("t-depth", "sh", "-c", "find /p -type f | sort; cat /c").split()
-    assert found == ["/p/src/a.txt", "/p/src/x/b.txt", "/p/src/x/y/c.txt", "src/x/y/c.txt"]
+    assert found == ["/p/s/a.txt", "/p/s/x/b.txt", "/p/s/x/y/c.txt", "s/x/y/c.txt"]
 
 
-def test_the_tag_is_the_name_of_an_archive_for_the_engine(engine, context):
-    (context / "Dockerfile").write_text("FROM busybox\nRUN echo named > /n\n")
-    output = "type=docker,name=t-by-output"
-    built_by_buildkit(engine, context, "-t", "t-by-flag", "--output", output)
-    names = engine.docker("images", "--format", "{{.Repository}}").stdout.split()
-    assert "t-by-flag" in names
-    assert "t-by-output" not in names
+def test_the_tag_is_the_name_of_an_archive_for_the_engine(engine, buildkit):
+    buildkit("FROM busybox\nENV n=1\n", "-t", "t-by-flag", "-o", "type=docker,name=t-by-output")
+    names = engine.docker("images", "--format", "{{.Repository}}", "t-by-*").stdout.split()
+    assert ("t-by-flag" in names, "t-by-output" in names) == (True, False)
 
 
-@pytest.mark.parametrize("options", [(), ("--progress", "plain")])
-def test_an_event_tells_of_the_image(engine, context, options):
+@pytest.mark.parametrize("client", ["docker", "sampan"])
+def test_an_event_tells_of_the_image(engine, context, client):
     since = engine.docker("info", "-f", "{{.SystemTime}}").stdout.strip()
     (context / "Dockerfile").write_text("FROM busybox\nENV A=b\nRUN echo told > /f\n")
-    engine.sampan("build", *options, "--iidfile", context / "iid", context)
+    getattr(engine, client)("build", "--iidfile", context / "iid", context)
     image = (context / "iid").read_text()
     until = engine.docker("info", "-f", "{{.SystemTime}}").stdout.strip()
     window = ("--since", since, "--until", until, "--filter", "type=image")
@@ -77,11 +66,10 @@ def test_an_event_tells_of_the_image(engine, context, options):
     assert told == f"create {image}\n"
 
 
-def test_the_host_name_of_steps(engine, context):
-    (context / "Dockerfile").write_text("FROM busybox\nRUN echo I am $(hostname)\n")
-    assert "I am buildkitsandbox" in built_by_buildkit(engine, context, "--no-cache").stderr
-    argument = ("--build-arg", "BUILDKIT_SANDBOX_HOSTNAME=mine")
-    assert "I am mine" in built_by_buildkit(engine, context, *argument).stderr
+def test_the_host_name_of_steps(buildkit):
+    dockerfile = "FROM busybox\nRUN echo I am $(hostname)\n"
+    assert "I am buildkitsandbox" in buildkit(dockerfile, "--no-cache").stderr
+    assert "I am mine" in buildkit(dockerfile, "--build-arg=BUILDKIT_SANDBOX_HOSTNAME=mine").stderr
 
 
 def test_steps_in_a_containers_network(engine, built):

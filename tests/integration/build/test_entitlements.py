@@ -39,15 +39,7 @@ def test_a_privileged_step_needs_the_leave_of_both(permissive, context):
     assert shown == "1\n/dev/fuse\n/dev/loop-control\n"
 
 
-def test_without_the_daemons_leave_nothing_can_be_granted(engine, context):
-    (context / "Dockerfile").write_text(PRIVILEGED)
-    words = ("build", "--allow", "security.insecure", str(context))
-    refused = engine.sampan(*words, check=False)
-    assert (
-        "granting entitlement security.insecure is not allowed by build daemon configuration"
-        in refused.stderr
-    )
-    assert (
-        "unknown entitlement nosuch"
-        in engine.sampan("build", "--allow", "nosuch", str(context), check=False).stderr
-    )
+def test_without_the_daemons_leave_nothing_can_be_granted(buildkit):
+    refused = buildkit(PRIVILEGED, "--allow", "security.insecure", check=False)
+    assert "security.insecure is not allowed by build daemon configuration" in refused.stderr
+    assert "unknown entitlement x" in buildkit(PRIVILEGED, "--allow", "x", check=False).stderr

@@ -6,6 +6,8 @@ import json
 import os
 import subprocess
 import threading
+from contextlib import contextmanager
+from functools import partial
 from urllib.parse import urlencode
 
 import pytest
@@ -46,14 +48,28 @@ class _Files(http.server.SimpleHTTPRequestHandler):
         """Quiet."""
 
 
+@contextmanager
+def serving(root):
+    """Serve the files below `root` on loopback, and give the address."""
+    handler = partial(_Files, directory=str(root))
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
 @pytest.fixture(scope="module")
-def repository(tmp_path_factory):
+def served(tmp_path_factory):
+    """An empty directory, and its address."""
+    root = tmp_path_factory.mktemp("served")
+    with serving(root) as url:
+        yield root, url
+
+
+@pytest.fixture(scope="module")
+def repository(served):
     """A bare repository behind git's plain HTTP protocol, with a submodule and a branch."""
-    root = tmp_path_factory.mktemp("git")
-    handler = lambda *args: _Files(*args, directory=str(root))  # noqa: E731
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    url = f"http://127.0.0.1:{server.server_port}"
+    root, url = served
     for name in ("lib", "app", "evil"):
         (root / name).mkdir()
         git(root / name, "init", "-q", "-b", "main")
@@ -85,9 +101,7 @@ def repository(tmp_path_factory):
     git(root / "evil", "commit", "-qm", "m")
     git(root, "clone", "-q", "--bare", "evil", "evil.git")
     git(root / "evil.git", "update-server-info")
-    yield url, first
-    server.shutdown()
-    server.server_close()
+    return url, first
 
 
 def build_remote(engine, remote, tag):

@@ -1,17 +1,11 @@
 """RUN --mount with the real client: what steps see, what layers keep, what is left."""
 
-import subprocess
-import time
-from pathlib import Path
-
 import pytest
 
+from integration.build.remains import left, processes
+from integration.killing import wait_until
+
 pytestmark = pytest.mark.integration
-
-
-def mounted(engine):
-    rows = Path("/proc/self/mountinfo").read_text().splitlines()
-    return [row for row in rows if f"{engine.home}/data/tmp" in row]
 
 
 def test_bind_shows_the_context_and_other_stages(built, shown):
@@ -144,13 +138,13 @@ def test_nothing_stays_mounted(built, engine, context):
     )
     built(f"FROM busybox\n{step} true\n")
     assert built(f"FROM busybox\n{step} false\n", check=False).returncode != 0
-    assert mounted(engine) == []
+    assert left(engine, "sleep 6417") == []
     (context / "Dockerfile").write_text(f"FROM busybox\n{step} echo begun; sleep 6417\n")
     client = engine.client("build", context)
-    _wait_for_sleep(engine)
+    wait_until(lambda: processes("^sleep 6417"), "the step doesn't run")
     client.kill()
     client.wait()
-    _wait_until(lambda: not mounted(engine))
+    wait_until(lambda: not left(engine, "sleep 6417"), "something is left")
 
 
 def test_a_killed_daemon_leaves_no_mounts_after_its_restart(own_engine, tmp_path):
@@ -160,29 +154,14 @@ def test_a_killed_daemon_leaves_no_mounts_after_its_restart(own_engine, tmp_path
         "echo x > /c/f; sleep 6417\n"
     )
     client = engine.client("build", tmp_path)
-    _wait_for_sleep(engine)
+    wait_until(lambda: processes("^sleep 6417"), "the step doesn't run")
     engine.restart()
     client.kill()
     client.wait()
-    assert mounted(engine) == []
-    assert list((engine.home / "data" / "tmp").glob("build-*")) == []
+    engine.docker("images")  # answered once nothing of builds is left
+    assert left(engine, "sleep 6417") == []
     [kept] = (engine.home / "data" / "cache-mounts").glob("*/0/f")
     assert kept.read_text() == "x\n"
-
-
-def _wait_for_sleep(engine):
-    def sleeping():
-        found = subprocess.run(["ps", "-eo", "args"], capture_output=True, text=True, check=True)
-        return len(mounted(engine)) > 1 and "sleep 6417" in found.stdout.splitlines()
-
-    _wait_until(sleeping)
-
-
-def _wait_until(what):
-    deadline = time.monotonic() + 60
-    while not what():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
 
 
 def test_steps_that_lock_two_caches_in_either_order_dont_wait_for_each_other(built):

@@ -1,23 +1,16 @@
 """Docker CLIs before 23 post a context from standard input beside the request of the build."""
 
-import io
 import json
-import tarfile
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tarballs import member, packed
+
 pytestmark = pytest.mark.integration
 
 
-def context() -> bytes:
-    out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w") as archive:
-        for name, text in (("Dockerfile", b"FROM busybox\nCOPY f /f\n"), ("f", b"posted\n")):
-            member = tarfile.TarInfo(name)
-            member.size = len(text)
-            archive.addfile(member, io.BytesIO(text))
-    return out.getvalue()
+ARCHIVE = packed(member("Dockerfile", b"FROM busybox\nCOPY f /f\n"), member("f", b"posted\n"))
 
 
 def posted(engine, query: str, body: bytes = b""):
@@ -31,7 +24,7 @@ def posted(engine, query: str, body: bytes = b""):
 
 @pytest.mark.parametrize("upload_first", [True, False])
 def test_the_two_requests_meet(engine, upload_first):
-    upload = ("buildid=upload-request%3Ab1", context())
+    upload = ("buildid=upload-request%3Ab1", ARCHIVE)
     build = ("buildid=b1&remote=upload-request&t=posted",)
     with ThreadPoolExecutor(2) as pool:
         requests = (upload, build) if upload_first else (build, upload)

@@ -1,8 +1,8 @@
 """Other programs of the host read the files of a step: backup, virus scanner, updatedb."""
 
-import time
-
 import pytest
+
+from integration.killing import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -16,10 +16,8 @@ def test_a_file_that_the_host_holds_open_doesnt_end_the_build(engine, context):
     (context / "Dockerfile").write_text(DOCKERFILE)
     client = engine.client("build", "-t", "t-held", context)
     scratch = engine.home / "data" / "tmp"
-    deadline = time.monotonic() + 60
-    while not (found := list(scratch.glob("build-*/rootfs-*/read"))):
-        assert time.monotonic() < deadline, "the step doesn't run"
-        time.sleep(0.01)
+    wait_until(lambda: list(scratch.glob("build-*/rootfs-*/read")), "the step doesn't run")
+    found = list(scratch.glob("build-*/rootfs-*/read"))
     with (found[0].parent / "bin" / "busybox").open("rb"):
         (found[0] / "go").touch()
         assert client.wait(60) == 0

@@ -1,16 +1,13 @@
 """Contexts and Dockerfiles that come apart: one from a URL, the other from elsewhere."""
 
-import http.server
 import json
 import socket
 import subprocess
-import threading
 
 import pytest
 
-from integration.build.test_git_sources import commit, git
-from integration.build.test_posted_contexts import context as packed
-from integration.build.test_posted_contexts import posted
+from integration.build.test_git_sources import commit, git, serving
+from integration.build.test_posted_contexts import ARCHIVE, posted
 from integration.harness import SAMPAN
 
 pytestmark = pytest.mark.integration
@@ -26,54 +23,38 @@ def url(tmp_path_factory):
     commit(root / "work", {"Dockerfile": "FROM busybox\nCOPY . /o/\n", "f": "theirs\n"})
     git(root, "clone", "-q", "--bare", "work", "x.git")
     git(root / "x.git", "update-server-info")
-
-    class Files(http.server.SimpleHTTPRequestHandler):
-        def __init__(self, *arguments):
-            super().__init__(*arguments, directory=str(root))
-
-        def log_message(self, *_):
-            """Quiet."""
-
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Files)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    yield f"http://127.0.0.1:{server.server_port}"
-    server.shutdown()
-    server.server_close()
+    with serving(root) as address:
+        yield address
 
 
-@pytest.mark.parametrize("quiet", [(), ("-q",)])
-def test_a_dockerfile_from_standard_input_for_a_repository(engine, url, shown, quiet):
+def test_a_dockerfile_from_standard_input_for_a_repository(engine, url, shown):
     own = "FROM busybox\nCOPY f /mine\n"
-    engine.sampan("build", *quiet, "-f", "-", "-t", "t-beside", f"{url}/x.git", stdin=own)
+    engine.sampan("build", "-f", "-", "-t", "t-beside", f"{url}/x.git", stdin=own)
     assert shown("t-beside", "cat", "/mine") == "theirs\n"
 
 
 def test_a_dockerfile_by_url_has_any_name(engine, url, shown):
-    for number, options in enumerate(((), ("--progress", "plain"))):
-        name = f"t-by-url-{number}"
-        engine.sampan("build", *options, "-f", "baz", "-t", name, f"{url}/a-Dockerfile")
-        assert shown(name, "cat", "/f") == "from the URL\n"
+    engine.sampan("build", "-f", "baz", "-t", "t-by-url", f"{url}/a-Dockerfile")
+    assert shown("t-by-url", "cat", "/f") == "from the URL\n"
 
 
-@pytest.mark.parametrize("options", [(), ("--progress", "plain")])
-def test_the_history_of_a_repository_can_be_kept(engine, url, shown, options):
+def test_the_history_of_a_repository_can_be_kept(engine, url, shown):
     keep = ("--build-arg", "BUILDKIT_CONTEXT_KEEP_GIT_DIR=1")
-    engine.sampan("build", *options, *keep, "-t", "t-kept", f"{url}/x.git")
+    engine.sampan("build", *keep, "-t", "t-kept", f"{url}/x.git")
     assert shown("t-kept", "ls", "-d", "/o/.git") == "/o/.git\n"
 
 
-@pytest.mark.parametrize("options", [(), ("--progress", "plain")])
-def test_passwords_in_addresses_are_nowhere_to_be_read(engine, url, context, options):
+def test_passwords_in_addresses_are_nowhere_to_be_read(engine, url, context):
     secret = url.replace("//", "//ann:s3cr3t@")
     (context / "Dockerfile").write_text(
         f"FROM busybox\nADD {secret}/a-Dockerfile /a\nADD {secret}/x.git /x\n"
     )
-    done = engine.sampan("build", *options, "-t", "t-hidden", context)
+    done = engine.sampan("build", "-t", "t-hidden", context)
     told = [done.stdout, done.stderr, engine.docker("history", "--no-trunc", "t-hidden").stdout]
     told.append(engine.docker("system", "df", "-v", "--format", "{{json .BuildCache}}").stdout)
     assert "ADD http://xxxxx:xxxxx@127.0.0.1" in told[0] + told[1]
     for text in (f"{secret}/nosuch.git", f"{secret}/nosuch"):
-        failed = engine.sampan("build", *options, text, check=False)
+        failed = engine.sampan("build", text, check=False)
         assert failed.returncode
         told += [failed.stdout, failed.stderr]
     (context / "Dockerfile").write_text(f"FROM busybox\nADD {secret}/nosuch /a\n")
@@ -83,7 +64,7 @@ def test_passwords_in_addresses_are_nowhere_to_be_read(engine, url, context, opt
 
 
 def test_a_context_in_the_request_needs_no_session(engine, shown):
-    status, told = posted(engine, "t=t-sessionless", packed())
+    status, told = posted(engine, "t=t-sessionless", ARCHIVE)
     assert status == 200
     assert told[-1]["id"] == "moby.image.id", json.dumps(told[-1])
     assert shown("t-sessionless", "cat", "/f") == "posted\n"

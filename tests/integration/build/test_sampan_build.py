@@ -1,5 +1,6 @@
 """`sampan build` over BuildKit's protocol: outputs, displays, contexts, secrets."""
 
+import gzip
 import io
 import json
 import os
@@ -8,11 +9,14 @@ import re
 import subprocess
 import tarfile
 import urllib.request
+from itertools import starmap
+from pathlib import Path
 
 import pytest
 
 from integration.harness import SAMPAN
 from integration.registry.registry_parts import Server
+from tarballs import member, packed
 
 pytestmark = pytest.mark.integration
 
@@ -21,30 +25,11 @@ TWO_FILES = "FROM scratch\nCOPY a /a\nCOPY sub /sub\n"
 
 
 @pytest.fixture
-def build(engine, tmp_path, monkeypatch):
-    """build(dockerfile, *options, files={...}) runs in a directory with these files."""
-    context = tmp_path / "context"
-    context.mkdir()
-    monkeypatch.chdir(context)
-
-    def run(dockerfile, *options, files=None, check=True, stdin=None):
-        (context / "Dockerfile").write_text(dockerfile)
-        for name, content in (files or {}).items():
-            path = context / name
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_bytes(content)
-        return engine.sampan("build", *options, ".", check=check, stdin=stdin)
-
-    run.context = context
-    return run
-
-
-@pytest.fixture
-def two_files(build):
+def two_files(buildkit):
     files = {"a": b"A\n", "sub/b": b"B" * 3_000_000}
 
     def run(*options):
-        return build(TWO_FILES, *options, files=files)
+        return buildkit(TWO_FILES, *options, files=files)
 
     return run
 
@@ -62,7 +47,7 @@ def test_files_into_a_directory(two_files, tmp_path):
     assert (tmp_path / "out/kept").exists()
 
 
-def test_files_as_an_archive(engine, two_files, build, tmp_path):
+def test_files_as_an_archive(engine, two_files, buildkit, tmp_path):
     two_files("--output", f"type=tar,dest={tmp_path}/x.tar")
     with tarfile.open(tmp_path / "x.tar") as archive:
         assert sorted(archive.getnames()) == ["a", "sub", "sub/b"]
@@ -94,20 +79,20 @@ def test_only_the_cache(engine, two_files):
     assert two_files("--progress", "plain").stderr.count(" CACHED") == 2
 
 
-def test_push_with_the_users_credentials(engine, build, tmp_path):
+def test_push_with_the_users_credentials(engine, buildkit, tmp_path):
     root = tmp_path / "registry"
     root.mkdir()
     server = Server(root, locked=True)
     try:
         name = f"{server.host}/pushed:1"
-        refused = build("FROM scratch\nLABEL a=b\n", "--push", "-t", name, check=False)
+        refused = buildkit("FROM scratch\nLABEL a=b\n", "--push", "-t", name, check=False)
         assert refused.returncode == 1
         assert "no basic auth credentials" in refused.stderr
         engine.sampan("login", "-u", "me", "-p", "secret", server.host)
-        build("FROM scratch\nLABEL a=b\n", "--push", "-t", name, "--metadata-file", "m.json")
+        buildkit("FROM scratch\nLABEL a=b\n", "--push", "-t", name, "--metadata-file", "m.json")
         engine.docker("rmi", name)
         engine.docker("pull", name)
-        found = json.loads((build.context / "m.json").read_text())
+        found = json.loads(Path("m.json").read_text())
         digests = engine.docker("inspect", "-f", "{{.RepoDigests}}", name).stdout
         assert found["containerimage.digest"] in digests
         assert found["image.name"] == name
@@ -116,39 +101,31 @@ def test_push_with_the_users_credentials(engine, build, tmp_path):
         server.close()
 
 
-def test_annotations_are_in_what_is_pushed_and_saved(engine, build, tmp_path):
+def test_annotations_are_in_what_is_pushed_and_saved(engine, buildkit, registry, tmp_path):
     """They go out with the image, until it's built without them."""
-    (tmp_path / "registry").mkdir()
-    server = Server(tmp_path / "registry")
-    url = f"http://{server.host}/v2/annotated/manifests/1"
+    url, name = f"http://{registry}/v2/annotated/manifests/1", f"{registry}/annotated:1"
     accept = {"Accept": "application/vnd.oci.image.manifest.v1+json, " + DOCKER_MANIFEST}
 
-    def pushed():
+    def pushed(*options):
+        buildkit("FROM busybox\nRUN echo noted > /n\n", "-t", name, *options, "--push")
         with urllib.request.urlopen(urllib.request.Request(url, headers=accept)) as answer:
             return json.load(answer)
 
-    try:
-        name = f"{server.host}/annotated:1"
-        note = ("--annotation", "org.opencontainers.image.source=https://h/x")
-        wanted = {"org.opencontainers.image.source": "https://h/x"}
-        build("FROM busybox\nRUN echo noted > /n\n", "-t", name, *note, "--push")
-        assert pushed().get("annotations") == wanted
-        engine.docker("save", "-o", tmp_path / "a.tar", name)
-        with tarfile.open(tmp_path / "a.tar") as archive:
-            index = json.load(archive.extractfile("index.json"))
-            digest = index["manifests"][0]["digest"].replace(":", "/")
-            assert json.load(archive.extractfile(f"blobs/{digest}"))["annotations"] == wanted
-        build("FROM busybox\nRUN echo noted > /n\n", "-t", name, "--push")
-        assert "annotations" not in pushed()
-    finally:
-        server.close()
+    wanted = {"a.source": "https://h/x"}
+    assert pushed("--annotation", "a.source=https://h/x").get("annotations") == wanted
+    engine.docker("save", "-o", tmp_path / "a.tar", name)
+    with tarfile.open(tmp_path / "a.tar") as archive:
+        index = json.load(archive.extractfile("index.json"))
+        digest = index["manifests"][0]["digest"].replace(":", "/")
+        assert json.load(archive.extractfile(f"blobs/{digest}"))["annotations"] == wanted
+    assert "annotations" not in pushed()
 
 
-def test_files_about_the_result(engine, build):
-    build("FROM scratch\nLABEL x=y\n", "--iidfile", "iid", "--metadata-file", "m.json", "-q")
-    image = (build.context / "iid").read_text()
+def test_files_about_the_result(engine, buildkit):
+    buildkit("FROM scratch\nLABEL x=y\n", "--iidfile", "iid", "--metadata-file", "m.json", "-q")
+    image = Path("iid").read_text()
     assert engine.docker("inspect", "-f", "{{.Id}}", image).stdout.strip() == image
-    found = json.loads((build.context / "m.json").read_text())
+    found = json.loads(Path("m.json").read_text())
     assert found["containerimage.config.digest"] == image
 
 
@@ -157,17 +134,17 @@ def test_files_about_the_result(engine, build):
 STEPS = "FROM busybox\nRUN echo some; echo error >&2\nCOPY a /a\n"
 
 
-def test_plain_lines(build):
-    said = build(STEPS, "--progress", "plain", "--no-cache", files={"a": b"1"}).stderr
+def test_plain_lines(buildkit):
+    said = buildkit(STEPS, "--progress", "plain", "--no-cache", files={"a": b"1"}).stderr
     number = re.search(r"^#(\d+) \[2/3\] RUN echo some; echo error >&2$", said, re.MULTILINE)[1]
     assert re.search(rf"^#{number} \d+\.\d{{3}} some$", said, re.MULTILINE)
     assert re.search(rf"^#{number} DONE \d+\.\ds$", said, re.MULTILINE)
-    said = build(STEPS, "--progress", "plain").stderr
+    said = buildkit(STEPS, "--progress", "plain").stderr
     assert re.search(r"^#\d+ CACHED$", said, re.MULTILINE)
 
 
-def test_raw_json(build):
-    said = build(STEPS, "--progress", "rawjson", "--no-cache", files={"a": b"1"}).stderr
+def test_raw_json(buildkit):
+    said = buildkit(STEPS, "--progress", "rawjson", "--no-cache", files={"a": b"1"}).stderr
     updates = [json.loads(line) for line in said.splitlines()]
     members = {name for update in updates for name in update}
     assert members == {"vertexes", "statuses", "logs"}
@@ -175,15 +152,15 @@ def test_raw_json(build):
     assert "[2/3] RUN echo some; echo error >&2" in [vertex["name"] for vertex in ended]
 
 
-def test_quiet_prints_the_image_only(engine, build):
-    done = build(STEPS, "-q", "--secret", "id=x,env=HOME", files={"a": b"1"})
+def test_quiet_prints_the_image_only(engine, buildkit):
+    done = buildkit(STEPS, "-q", "--secret", "id=x,env=HOME", files={"a": b"1"})
     assert done.stderr == ""
     assert engine.docker("inspect", "-f", "{{.Id}}", done.stdout.strip()).stdout == done.stdout
 
 
-def test_a_terminal_gets_the_live_display(engine, build):
-    build("FROM busybox\n")
-    (build.context / "Dockerfile").write_text("FROM busybox\nRUN echo from within; sleep 0.5\n")
+def test_a_terminal_gets_the_live_display(engine, buildkit):
+    buildkit("FROM busybox\n")
+    Path("Dockerfile").write_text("FROM busybox\nRUN echo from within; sleep 0.5\n")
     ours, theirs = pty.openpty()
     process = subprocess.Popen(
         [SAMPAN, "-H", engine.host, "build", "--no-cache", "."],
@@ -210,8 +187,8 @@ def _read(descriptor):
         return b""
 
 
-def test_failures_show_output_and_lines(build):
-    done = build("FROM busybox\nRUN echo why; exit 3\n", "--progress", "plain", check=False)
+def test_failures_show_output_and_lines(buildkit):
+    done = buildkit("FROM busybox\nRUN echo why; exit 3\n", "--progress", "plain", check=False)
     assert done.returncode == 1
     assert re.search(
         r"^ > \[2/2\] RUN echo why; exit 3:\n\d+\.\d+ why\n", done.stderr, re.MULTILINE
@@ -226,42 +203,42 @@ def test_failures_show_output_and_lines(build):
 # --- explaining and checking ----------------------------------------------------------------
 
 
-def test_explain_names_the_input_that_changed(build):
+def test_explain_names_the_input_that_changed(buildkit):
     text = "FROM busybox\nARG V\nCOPY a sub /x/\nRUN echo $V\n"
     options = ("-q", "--explain", "-t", "explained", "--build-arg")
-    build(text, *options, "V=1", files={"a": b"1", "sub/b": b"1"})
-    assert build(text, *options, "V=1").stderr == "\nAll steps were cached.\n"
-    said = build(text, *options, "V=1", files={"sub/b": b"2"}).stderr
+    buildkit(text, *options, "V=1", files={"a": b"1", "sub/b": b"1"})
+    assert buildkit(text, *options, "V=1").stderr == "\nAll steps were cached.\n"
+    said = buildkit(text, *options, "V=1", files={"sub/b": b"2"}).stderr
     assert re.search(r"COPY a sub /x/: file sub/b changed", said)
     assert re.search(r"RUN echo \$V: the step before it changed", said)
-    said = build(text, *options, "V=2").stderr
+    said = buildkit(text, *options, "V=2").stderr
     assert re.search(r"RUN echo \$V: build argument V changed", said)
     assert "COPY" not in said
-    said = build(text.replace("echo", "true"), *options, "V=2").stderr
+    said = buildkit(text.replace("echo", "true"), *options, "V=2").stderr
     assert re.search(r"RUN true \$V: the instruction changed", said)
 
 
-def test_explain_knows_what_the_classic_builder_built(engine, build):
+def test_explain_knows_what_the_classic_builder_built(engine, buildkit):
     text = "FROM busybox\nCOPY a /classic/\n"
-    (build.context / "Dockerfile").write_text(text)
-    (build.context / "a").write_bytes(b"1")
+    Path("Dockerfile").write_text(text)
+    Path("a").write_bytes(b"1")
     engine.docker("build", "-q", "-t", "both:one", ".")
-    said = build(text, "-q", "--explain", "-t", "both:two", files={"a": b"2"}).stderr
+    said = buildkit(text, "-q", "--explain", "-t", "both:two", files={"a": b"2"}).stderr
     assert re.search(r"COPY a /classic/: file a changed", said)
 
 
-def test_check_builds_nothing(engine, build):
+def test_check_builds_nothing(engine, buildkit):
     before = engine.docker("images", "-aq").stdout
-    fine = build("FROM busybox\nRUN echo never built\n", "--check")
+    fine = buildkit("FROM busybox\nRUN echo never built\n", "--check")
     assert fine.stdout == "Check complete, no warnings found.\n"
-    doubtful = build("FROM busybox\nENV a b\n", "--check", check=False)
+    doubtful = buildkit("FROM busybox\nENV a b\n", "--check", check=False)
     assert doubtful.returncode == 1
     assert "WARNING: LegacyKeyValueFormat - https://" in doubtful.stdout
     assert "Dockerfile:2\n-----" in doubtful.stdout
     assert "\n   2 | >>> ENV a b\n" in doubtful.stdout
-    undefined = build("FROM busybox\nWORKDIR /$NOWHERE$PATH\n", "--check", check=False)
+    undefined = buildkit("FROM busybox\nWORKDIR /$NOWHERE$PATH\n", "--check", check=False)
     assert "Usage of undefined variable '$NOWHERE'" in undefined.stdout
-    wrong = build("FROM busybox\nNOPE\n", "--check", check=False)
+    wrong = buildkit("FROM busybox\nNOPE\n", "--check", check=False)
     assert wrong.returncode == 1
     assert "unknown instruction: NOPE" in wrong.stdout
     assert engine.docker("images", "-aq").stdout == before
@@ -270,12 +247,12 @@ def test_check_builds_nothing(engine, build):
 # --- where things come from -----------------------------------------------------------------
 
 
-def test_a_secret_reaches_its_step_and_nothing_else(engine, build):
+def test_a_secret_reaches_its_step_and_nothing_else(engine, buildkit):
     text = (
         "FROM busybox\nRUN --mount=type=secret,id=t cat /run/secrets/t | rev > /r\n"
         "RUN --mount=type=secret,id=e,env=E echo $E | rev >> /r\n"
     )
-    build(
+    buildkit(
         text,
         *("-t", "secretive", "--secret", "id=t,src=token", "--secret", "id=e,env=HOME"),
         files={"token": b"lautnevda\n"},
@@ -289,29 +266,22 @@ def test_a_secret_reaches_its_step_and_nothing_else(engine, build):
     assert b"lautnevda" not in saved
 
 
-def test_a_secret_that_is_not_there_is_told_before_anything_is_sent(build):
-    done = build("FROM busybox\n", "--secret", "id=x,src=/nowhere", check=False)
+def test_a_secret_that_is_not_there_is_told_before_anything_is_sent(buildkit):
+    done = buildkit("FROM busybox\n", "--secret", "id=x,src=/nowhere", check=False)
     assert done.returncode == 1
     assert "failed to stat /nowhere" in done.stderr
 
 
-def test_contexts_from_standard_input(engine, build):
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
-        for name, data in (
-            ("D", b"FROM scratch\nCOPY . /in/\n"),
-            (".dockerignore", b"junk\nD\n"),
-            ("wanted", b"w"),
-            ("junk", b"j"),
-        ):
-            info = tarfile.TarInfo(name)
-            info.size = len(data)
-            archive.addfile(info, io.BytesIO(data))
-    engine.sampan("build", "-o", "out", "-f", "D", "-", stdin=buffer.getvalue())
-    assert sorted(one.name for one in (build.context / "out/in").iterdir()) == [
-        ".dockerignore",
-        "wanted",
-    ]
+def test_contexts_from_standard_input(engine, buildkit):
+    files = {
+        "D": b"FROM scratch\nCOPY . /in/\n",
+        ".dockerignore": b"junk\nD\n",
+        "a": b"",
+        "junk": b"",
+    }
+    archive = gzip.compress(packed(*starmap(member, files.items())))
+    engine.sampan("build", "-o", "out", "-f", "D", "-", stdin=archive)
+    assert sorted(one.name for one in Path("out/in").iterdir()) == [".dockerignore", "a"]
     alone = engine.sampan(
         "build", "-q", "--progress", "plain", "-", stdin="FROM busybox\nENV alone=1\n"
     )
@@ -319,58 +289,51 @@ def test_contexts_from_standard_input(engine, build):
     assert "alone=1" in engine.docker("inspect", "-f", "{{.Config.Env}}", image).stdout
 
 
-def test_a_dockerfile_from_standard_input_or_elsewhere(engine, build, tmp_path):
-    build(
+def test_a_dockerfile_from_standard_input_or_elsewhere(engine, buildkit, tmp_path):
+    buildkit(
         "FROM nothing-of-the-kind\n",
         *("-f", "-", "-o", "out"),
         files={"x": b"x"},
         stdin="FROM scratch\nCOPY x /y\n",
     )
-    assert (build.context / "out/y").read_bytes() == b"x"
+    assert Path("out/y").read_bytes() == b"x"
     (tmp_path / "Other").write_text("FROM scratch\nCOPY x /z\n")
     engine.sampan("build", "-f", tmp_path / "Other", "-o", "out", ".")
-    assert (build.context / "out/z").read_bytes() == b"x"
+    assert Path("out/z").read_bytes() == b"x"
 
 
-def test_other_contexts(build, tmp_path):
+def test_other_contexts(buildkit, tmp_path):
     (tmp_path / "other").mkdir()
     (tmp_path / "other/f").write_text("other")
     (tmp_path / "other/large").write_bytes(b"x" * 3_000_000)
-    done = build(
+    done = buildkit(
         "FROM busy AS b\nFROM scratch\nCOPY --from=more f /f\nCOPY --from=b /etc/passwd /p\n",
         *("--build-context", f"more={tmp_path}/other"),
         *("--build-context", "busy=docker-image://busybox", "-o", "out"),
     )
-    assert (build.context / "out/f").read_text() == "other"
-    assert (build.context / "out/p").exists()
+    assert Path("out/f").read_text() == "other"
+    assert Path("out/p").exists()
     assert "MB" not in done.stderr, "only what is named is sent"
 
 
-def test_links_in_the_context_are_followed_inside_it(build):
-    (build.context / "dir").mkdir()
-    (build.context / "dir/real").write_text("r")
-    (build.context / "way").symlink_to("dir")
-    (build.context / "abs").symlink_to("/etc/hostname")
-    build("FROM scratch\nCOPY way/re* /r\nCOPY dir /d\n", "-o", "out", files={"no": b"n"})
-    assert (build.context / "out/r").read_text() == "r"
-    done = build("FROM scratch\nCOPY abs /h\n", "-o", "out2", check=False)
+def test_links_in_the_context_are_followed_inside_it(buildkit):
+    Path("dir").mkdir()
+    Path("dir/real").write_text("r")
+    Path("way").symlink_to("dir")
+    Path("abs").symlink_to("/etc/hostname")
+    buildkit("FROM scratch\nCOPY way/re* /r\nCOPY dir /d\n", "-o", "out", files={"no": b"n"})
+    assert Path("out/r").read_text() == "r"
+    done = buildkit("FROM scratch\nCOPY abs /h\n", "-o", "out2", check=False)
     assert done.returncode == 1
     assert "abs" in done.stderr
 
 
-def test_squash_makes_one_layer(engine, build):
-    build("FROM busybox\nRUN echo 1 > /a\nRUN rm /a; echo 2 > /b\n", "--squash", "-t", "t-one")
+def test_squash_makes_one_layer(engine, buildkit):
+    buildkit("FROM busybox\nRUN echo 1 > /a\nRUN rm /a; echo 2 > /b\n", "--squash", "-t", "t-one")
     layers = engine.docker("inspect", "-f", "{{len .RootFS.Layers}}", "t-one").stdout
     assert layers == "2\n", "busybox has the other one"
     assert engine.docker("run", "--rm", "t-one", "cat", "/b").stdout == "2\n"
     engine.docker("rmi", "t-one")
-
-
-def test_builds_in_scripts_are_in_the_history(engine, build):
-    """Neither output is a terminal, and DOCKER_BUILDKIT=0 changes nothing."""
-    build("FROM busybox\nRUN exit 7\n", check=False)
-    listed = engine.sampan("buildx", "history", "ls", "--filter", "status=error")
-    assert "Error" in listed.stdout
 
 
 @pytest.mark.parametrize(
@@ -384,7 +347,7 @@ def test_builds_in_scripts_are_in_the_history(engine, build):
         (["--build-arg", "SOURCE_DATE_EPOCH=soon", "--load"], "invalid SOURCE_DATE_EPOCH: soon"),
     ],
 )
-def test_what_cannot_be_is_refused_clearly(options, message, build):
-    done = build("FROM busybox\n", *options, check=False)
+def test_what_cannot_be_is_refused_clearly(options, message, buildkit):
+    done = buildkit("FROM busybox\n", *options, check=False)
     assert done.returncode == 1
     assert message in done.stderr

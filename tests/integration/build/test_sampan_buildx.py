@@ -7,8 +7,6 @@ import tarfile
 
 import pytest
 
-from integration.registry.registry_parts import Server
-
 pytestmark = pytest.mark.integration
 
 DOCKERFILE = "FROM busybox\nARG COLOUR=red\nRUN echo told $COLOUR\n"
@@ -52,27 +50,20 @@ def test_a_build_is_found_again(sampan, context, tmp_path):
     assert sampan("buildx", "history", "rm", found["Ref"], check=False).returncode == 1
 
 
-@pytest.fixture
-def registry(tmp_path_factory):
-    server = Server(tmp_path_factory.mktemp("registry"))
-    yield server
-    server.close()
-
-
 def test_images_in_a_registry_become_one(sampan, context, registry):
     (context / "Dockerfile").write_text("FROM scratch\nCOPY Dockerfile /\nARG TARGETARCH\n")
-    home = f"{registry.host}/app"
+    home = f"{registry}/app"
     for name in ("amd64", "arm64"):
         sampan("build", "--platform", f"linux/{name}", "-t", f"{home}:{name}", "--push", ".")
     tools = ("buildx", "imagetools")
-    sampan(*tools, "create", "-t", f"{registry.host}/other:1", f"{home}:amd64", f"{home}:arm64")
-    shown = sampan(*tools, "inspect", f"{registry.host}/other:1").stdout
+    sampan(*tools, "create", "-t", f"{registry}/other:1", f"{home}:amd64", f"{home}:arm64")
+    shown = sampan(*tools, "inspect", f"{registry}/other:1").stdout
     assert [line.split()[1] for line in shown.splitlines() if "Platform" in line] == [
         "linux/amd64",
         "linux/arm64",
     ]
     text = '{{json (index .Image "linux/arm64").Architecture}} {{.Manifest.MediaType}}'
-    told = sampan(*tools, "inspect", f"{registry.host}/other:1", "--format", text).stdout
+    told = sampan(*tools, "inspect", f"{registry}/other:1", "--format", text).stdout
     assert told.startswith('"arm64" application/vnd.')
-    pulled = sampan("pull", "--platform", "linux/arm64", f"{registry.host}/other:1")
+    pulled = sampan("pull", "--platform", "linux/arm64", f"{registry}/other:1")
     assert pulled.returncode == 0

@@ -4,9 +4,8 @@ import asyncio
 
 import pytest
 
+from integration.build.driver import connected
 from sampan.client.api import Client
-from sampan.client.buildkit.asking import open_upgraded
-from sampan.client.buildkit.bridged import Switched
 from sampan.client.buildkit.session import Offer, SessionServices
 from sampan.client.transport import Endpoint
 from sampan.rpc.connection import GrpcConnection
@@ -22,9 +21,6 @@ CONTROL = "/moby.buildkit.v1.Control/"
 async def build_both(client, context):
     services = SessionServices(Offer(directories=dict.fromkeys(("context", "dockerfile"), context)))
     methods = services.methods()
-    hijacked = open_upgraded(client, "/grpc", {})
-    control = GrpcConnection(Switched(hijacked), calls_out=True, methods={})
-    running = asyncio.ensure_future(control.run())
     names = [("x-docker-expose-session-grpc-method", name) for name in methods]
     headers = [("x-docker-expose-session-uuid", "shared"), *names]
 
@@ -41,16 +37,13 @@ async def build_both(client, context):
             await call.finish()
             return decode(SolveResponse, await call.receive()).ExporterResponse
 
-    async with control.call(f"{CONTROL}Session", headers) as stream:
+    async with connected(client) as control, control.call(f"{CONTROL}Session", headers) as stream:
         nested = Nested(stream)
         session = GrpcConnection(nested, calls_out=False, methods=methods)
         moving = asyncio.ensure_future(nested.run())
         answers = await asyncio.gather(build("t-shared-a"), build("t-shared-b"))
         session.close()
         await moving
-    control.close()
-    await running
-    hijacked.stream.close()
     return answers
 
 

@@ -1,18 +1,15 @@
 """Stages side by side, the cache's account of itself, and caches that travel, with real clients."""
 
-import contextlib
 import json
 import shutil
-import socket
 import subprocess
-import time
-from pathlib import Path
 
 import docker
 import pytest
 
+from integration.build.remains import left
 from integration.harness import Engine, docker_cli
-from programs import program
+from integration.killing import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -20,42 +17,6 @@ MEET = "RUN --mount=type=cache,id=meeting-{key},target=/m "
 RENDEZVOUS = (
     "touch /m/{mine}; while [ ! -e /m/{other} ]; do sleep 0.02; done; echo {mine} > /{mine}"
 )
-
-
-@pytest.fixture
-def build(engine, tmp_path):
-    """build(dockerfile, *options, files={...}, on=engine) -> CompletedProcess"""
-
-    def run(dockerfile, *options, files=None, check=True, on=engine):
-        context = tmp_path / "context"
-        context.mkdir(exist_ok=True)
-        (context / "Dockerfile").write_text(dockerfile)
-        for name, content in (files or {}).items():
-            (context / name).write_bytes(content)
-        return on.docker("build", *options, context, check=check)
-
-    return run
-
-
-@pytest.fixture
-def buildkit(engine, tmp_path, monkeypatch):
-    """As `build`, by `sampan build` over BuildKit's protocol."""
-    environment = Engine._environment
-
-    def without_switch(self):
-        return {name: v for name, v in environment(self).items() if name != "DOCKER_BUILDKIT"}
-
-    def run(dockerfile, *options, files=None, check=True, on=engine):
-        context = tmp_path / "context"
-        context.mkdir(exist_ok=True)
-        (context / "Dockerfile").write_text(dockerfile)
-        for name, content in (files or {}).items():
-            (context / name).write_bytes(content)
-        with monkeypatch.context() as patch:
-            patch.setattr(Engine, "_environment", without_switch)
-            return on.sampan("build", "--progress", "plain", *options, context, check=check)
-
-    return run
 
 
 def forget(engine, *names):
@@ -71,7 +32,7 @@ def records(engine):
 # --- side by side -----------------------------------------------------------------------------
 
 
-def test_independent_stages_run_at_the_same_time_and_are_told_in_order(build, engine, tmp_path):
+def test_independent_stages_run_at_the_same_time_and_are_told_in_order(built, engine, tmp_path):
     """Each waits for the other: one after the other they would never end."""
     meet = MEET.format(key=tmp_path.name)
     dockerfile = (
@@ -79,52 +40,41 @@ def test_independent_stages_run_at_the_same_time_and_are_told_in_order(build, en
         f"FROM busybox AS b\n{meet}{RENDEZVOUS.format(mine='b', other='a')}\n"
         "FROM busybox\nCOPY --from=b /b /\nCOPY --from=a /a /\nRUN cat /a /b\n"
     )
-    done = build(dockerfile, "-t", "t-parallel")
+    done = built(dockerfile, "-t", "t-parallel")
     steps = [line for line in done.stdout.splitlines() if line.startswith("Step ")]
     assert [line.split()[1] for line in steps] == [f"{number}/8" for number in range(1, 9)]
     assert engine.docker("run", "--rm", "t-parallel", "cat", "/a", "/b").stdout == "a\nb\n"
 
 
-def test_a_failing_stage_ends_the_others_and_nothing_stays(build, engine, tmp_path):
+def test_a_failing_stage_ends_the_others_and_nothing_stays(built, engine, tmp_path):
     meet = MEET.format(key=tmp_path.name)
     dockerfile = (
         f"FROM busybox AS a\n{meet}touch /m/ready; sleep 7642\n"
         f"FROM busybox AS b\n{meet}while [ ! -e /m/ready ]; do sleep 0.02; done; exit 7\n"
         "FROM busybox\nCOPY --from=a /x /\nCOPY --from=b /y /\n"
     )
-    failed = build(dockerfile, check=False)
+    failed = built(dockerfile, check=False)
     assert failed.returncode == 7
     assert "Step 4/7 : RUN" in failed.stdout
     assert "exit 7' returned a non-zero code: 7" in failed.stderr
-    _check_gone(engine, "sleep 7642")
+    wait_until(lambda: not left(engine, "sleep 7642"), "something is left")
 
 
-def test_what_the_target_does_not_need_is_not_done(build):
+def test_what_the_target_does_not_need_is_not_done(built):
     dockerfile = "FROM busybox AS a\nRUN exit 9\nFROM busybox AS b\nRUN echo fine\nFROM a\nRUN x\n"
-    done = build(dockerfile, "--target", "b", "--no-cache")
+    done = built(dockerfile, "--target", "b", "--no-cache")
     assert "exit 9" not in done.stdout
     assert "Step 2/2 : RUN echo fine" in done.stdout
-
-
-def _check_gone(engine, command):
-    deadline = time.monotonic() + 60
-    while (
-        subprocess.run(["pgrep", "-f", f"{command}$"], capture_output=True, check=False).stdout
-        or list((engine.home / "data" / "tmp").glob("build-*"))
-        or f"{engine.home}/data/tmp" in Path("/proc/self/mountinfo").read_text()
-    ):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 # --- the cache --------------------------------------------------------------------------------
 
 
-def test_image_with_a_crafted_history_is_no_cache(build, engine, tmp_path):
+def test_image_with_a_crafted_history_is_no_cache(built, engine, tmp_path):
     """CVE-2024-24557: it claims to be what the step makes of the base, and is the newest. Only who
     names it as a cache believes it."""
     dockerfile = "FROM busybox\nRUN echo good > /x\n"
-    build(dockerfile, "-t", "t-honest")
+    built(dockerfile, "-t", "t-honest")
     engine.docker("rmi", "t-honest")
     engine.docker("builder", "prune", "-af")
     context = tmp_path / "evil"
@@ -150,7 +100,7 @@ def test_image_with_a_crafted_history_is_no_cache(build, engine, tmp_path):
     crafted = shutil.make_archive(str(tmp_path / "crafted"), "tar", unpacked)
     engine.docker("rmi", "t-evil")
     engine.docker("load", "-i", crafted)
-    done = build(dockerfile, "-t", "t-honest")
+    done = built(dockerfile, "-t", "t-honest")
     assert "Using cache" not in done.stdout
     assert engine.docker("run", "--rm", "t-honest", "cat", "/x").stdout == "good\n"
     forget(engine, "t-honest")
@@ -165,12 +115,12 @@ def test_no_cache_of_one_stage_only(buildkit):
     assert again.count("CACHED") == 1
 
 
-def test_squash_is_one_layer_with_the_whole_history(build, engine, tmp_path):
+def test_squash_is_one_layer_with_the_whole_history(built, engine, tmp_path):
     dockerfile = (
         "FROM busybox\nRUN echo 1 > /a; echo 1 > /b; mkdir /d; touch /d/x\n"
         "RUN rm /b; rm -r /d; mkdir /d; touch /d/y; rm /bin/vi\nENV A=b\n"
     )
-    build(dockerfile, "-t", "t-plain")
+    built(dockerfile, "-t", "t-plain")
     client = docker.DockerClient(base_url=engine.host)
     client.images.build(path=str(tmp_path / "context"), tag="t-squashed", squash=True)
     client.close()
@@ -185,14 +135,14 @@ def test_squash_is_one_layer_with_the_whole_history(build, engine, tmp_path):
     engine.docker("rmi", "t-plain", "t-squashed")
 
 
-def test_prune_takes_what_is_private_and_keeps_the_users_images(build, engine):
+def test_prune_takes_what_is_private_and_keeps_the_users_images(built, engine):
     engine.docker("builder", "prune", "-af")
     dockerfile = (
         "FROM busybox AS tools\nRUN head -c 2000000 /dev/urandom > /tool\n"
         "FROM busybox\nCOPY --from=tools /bin/busybox /b\nRUN true > /f\n"
     )
-    build(dockerfile, "-t", "t-prune")
-    unnamed = build("FROM busybox\nRUN echo mine > /mine\n", "-q").stdout.strip()
+    built(dockerfile, "-t", "t-prune")
+    unnamed = built("FROM busybox\nRUN echo mine > /mine\n", "-q").stdout.strip()
     shared = {row["Description"]: row["Shared"] for row in records(engine)}
     assert shared["RUN head -c 2000000 /dev/urandom > /tool"] == "false"
     assert shared["RUN true > /f"] == "true"
@@ -204,16 +154,16 @@ def test_prune_takes_what_is_private_and_keeps_the_users_images(build, engine):
     assert records(engine) == []
     assert engine.docker("run", "--rm", "t-prune", "ls", "/f").stdout == "/f\n"
     assert engine.docker("run", "--rm", unnamed, "cat", "/mine").stdout == "mine\n"
-    again = build(dockerfile, "-t", "t-prune").stdout
+    again = built(dockerfile, "-t", "t-prune").stdout
     assert "Using cache" not in again
     engine.docker("rmi", "t-prune", unnamed)
 
 
 @pytest.mark.parametrize("removal", [("rmi", "t-base"), ("system", "prune", "-f")])
-def test_a_base_that_was_removed_leaves_the_disk_with_the_last_step_on_it(build, engine, removal):
-    build("FROM busybox\nRUN echo base > /base\n", "-t", "t-base")
+def test_a_base_that_was_removed_leaves_the_disk_with_the_last_step_on_it(built, engine, removal):
+    built("FROM busybox\nRUN echo base > /base\n", "-t", "t-base")
     base = engine.docker("images", "-q", "--no-trunc", "t-base").stdout.strip()
-    build("FROM t-base AS a\nRUN echo a > /a\nFROM busybox\nCOPY --from=a /a /\n", "-t", "t-app")
+    built("FROM t-base AS a\nRUN echo a > /a\nFROM busybox\nCOPY --from=a /a /\n", "-t", "t-app")
     engine.docker("tag", "busybox", "t-base") if "prune" in removal else None
     engine.docker(*removal)
     engine.docker("builder", "prune", "-af")
@@ -222,10 +172,10 @@ def test_a_base_that_was_removed_leaves_the_disk_with_the_last_step_on_it(build,
     engine.docker("rmi", "-f", "t-app", "t-base")
 
 
-def test_a_step_that_was_used_is_counted(build, engine):
+def test_a_step_that_was_used_is_counted(built, engine):
     engine.docker("builder", "prune", "-af")
     for _ in range(3):
-        build("FROM busybox\nRUN echo counted > /f\n", "-t", "t-count")
+        built("FROM busybox\nRUN echo counted > /f\n", "-t", "t-count")
     (row,) = records(engine)
     assert row["UsageCount"] == "2"
     pruned = engine.docker("builder", "prune", "-af", "--filter", "until=24h").stdout
@@ -244,32 +194,6 @@ def other_engine():
     yield engine
     engine.destroy()
     engine.check_nothing_is_left()
-
-
-@pytest.fixture(scope="module")
-def registry(tmp_path_factory):
-    """HOST:PORT of a docker-registry process."""
-    root = tmp_path_factory.mktemp("registry")
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        host = f"127.0.0.1:{probe.getsockname()[1]}"
-    (root / "config.yml").write_text(
-        f"version: 0.1\nlog: {{level: error}}\nhttp: {{addr: '{host}'}}\n"
-        f"storage: {{filesystem: {{rootdirectory: '{root}/data'}}}}\n"
-    )
-    with (root / "log").open("w") as log:
-        process = subprocess.Popen(
-            [program("docker-registry"), "serve", root / "config.yml"], stdout=log, stderr=log
-        )
-    deadline = time.monotonic() + 60
-    while True:
-        with contextlib.suppress(OSError), socket.create_connection(host.split(":")):
-            break
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-    yield host
-    process.terminate()
-    process.wait()
 
 
 @pytest.fixture(scope="module")
@@ -354,18 +278,18 @@ def bring(request, engine, other_engine):
     return run
 
 
-def test_an_image_that_came_from_elsewhere_is_a_cache(build, buildkit, other_engine, base, bring):
+def test_an_image_that_came_from_elsewhere_is_a_cache(built, buildkit, other_engine, base, bring):
     """The recipe of build machines: fetch the last image, build on its steps."""
     name = base.replace("base", "came")
     dockerfile = f"FROM {base}\nARG N=1\nENV A=b\nCOPY f /f\nWORKDIR /w\n"
     dockerfile += "RUN head -c 9 /dev/urandom > x\nCMD a\n"
-    made = build(dockerfile, "-q", "-t", name, files=FILES).stdout
+    made = built(dockerfile, "-q", "-t", name, files=FILES).stdout
     bring(name)
-    again = build(dockerfile, "-t", "t-came", "--cache-from", name, on=other_engine).stdout
+    again = built(dockerfile, "-t", "t-came", "--cache-from", name, on=other_engine).stdout
     assert again.count("Using cache") == 6
     assert other_engine.docker("inspect", "-f", "{{.Id}}", "t-came").stdout == made
     changed = dockerfile.replace("ENV A=b", "ENV A=c")
-    done = build(changed, "-t", "t-came", "--cache-from", name, on=other_engine).stdout
+    done = built(changed, "-t", "t-came", "--cache-from", name, on=other_engine).stdout
     assert done.count("Using cache") == 2  # ARG, and COPY: its files are the same
     other_engine.docker("rmi", "t-came")
     other_engine.docker("builder", "prune", "-af")
@@ -392,14 +316,14 @@ def test_an_image_in_a_registry_is_a_cache_by_its_history(
     forget(engine, name)
 
 
-def test_inline_cache_of_a_pulled_image(build, engine, other_engine, registry, base):
+def test_inline_cache_of_a_pulled_image(built, engine, other_engine, registry, base):
     name = f"{registry}/inline:1"
     dockerfile = travelling(base)
-    build(dockerfile, "-t", name, "--build-arg", "BUILDKIT_INLINE_CACHE=1", files=FILES)
+    built(dockerfile, "-t", name, "--build-arg", "BUILDKIT_INLINE_CACHE=1", files=FILES)
     engine.docker("push", name)
     other_engine.docker("pull", name)
     read = ("run", "--rm", name, "cat", "/x")
-    again = build(dockerfile, "-t", "t-again", "--cache-from", name, on=other_engine)
+    again = built(dockerfile, "-t", "t-again", "--cache-from", name, on=other_engine)
     # The other stage isn't in it: its tool comes out different, and so does what follows.
     assert again.stdout.count("Using cache") == 2
     assert other_engine.docker(*read).stdout == engine.docker(*read).stdout

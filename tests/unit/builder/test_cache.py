@@ -2,8 +2,6 @@
 
 import asyncio
 
-import pytest
-
 from sampan.builder.cache import BuildCache, CacheFrom, Made
 from sampan.builder.cache_keys import Step, cache_key
 from sampan.builder.progress import Changed, Reason
@@ -16,27 +14,8 @@ from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import History, ImageSpec, RootFS
 from sampan.oci.mediatypes import DOCKER_LAYER
 from sampan.oci.reference import parse_reference
-from sampan.store.content import ContentStore
 from sampan.store.image_records import LocalLayer
-from sampan.store.images import ImageStore
-from sampan.store.metadata import Database, Documents
-
-
-@pytest.fixture
-def database(tmp_path):
-    found = Database(tmp_path / "sampan.db")
-    yield found
-    found.close()
-
-
-@pytest.fixture
-def images(tmp_path, database):
-    return ImageStore(database, ContentStore(tmp_path / "content"))
-
-
-@pytest.fixture
-def cache(database, images):
-    return BuildCache(Documents(database, "buildcache"), images, Workers())
+from sampan.store.metadata import Documents
 
 
 def image(images, name, parent=None):

@@ -23,14 +23,11 @@ def wish(name="x", sharing=SHARED, **more):
 
 
 @pytest.mark.parametrize("name", ["../../x", "/etc", "", ".", "a/b", "x\0y", "record.json"])
-def test_no_id_is_a_path(tmp_path, name):
-    async def use():
-        made = caches(tmp_path)
-        async with made.acquire(wish(name)) as path:
-            (path / "f").write_text("x")
-        return path, await made.list()
-
-    path, [info] = asyncio.run(use())
+async def test_no_id_is_a_path(tmp_path, name):
+    made = caches(tmp_path)
+    async with made.acquire(wish(name)) as path:
+        (path / "f").write_text("x")
+    [info] = await made.list()
     assert path.parent.parent == tmp_path / "caches"
     assert path.parent.name == info.key
     assert info.id == name
@@ -66,40 +63,32 @@ def test_parallel_steps(tmp_path, sharings, expected):
 
 
 @pytest.mark.parametrize("sharing", [LOCKED, SHARED])
-def test_a_locked_cache_makes_others_wait(tmp_path, sharing):
+async def test_a_locked_cache_makes_others_wait(tmp_path, sharing):
     order = []
+    made = caches(tmp_path)
+    held = asyncio.Event()
 
-    async def use():
-        made = caches(tmp_path)
-        held = asyncio.Event()
+    async def first():
+        async with made.acquire(wish(sharing=LOCKED)):
+            held.set()
+            await asyncio.sleep(0)
+            order.append("first ends")
 
-        async def first():
-            async with made.acquire(wish(sharing=LOCKED)):
-                held.set()
-                await asyncio.sleep(0)
-                order.append("first ends")
+    async def second():
+        await held.wait()
+        async with made.acquire(wish(sharing=sharing)):
+            order.append("second begins")
 
-        async def second():
-            await held.wait()
-            async with made.acquire(wish(sharing=sharing)):
-                order.append("second begins")
-
-        await asyncio.gather(first(), second())
-
-    asyncio.run(use())
+    await asyncio.gather(first(), second())
     assert order == ["first ends", "second begins"]
 
 
-def test_initial_content_owner_and_mode(tmp_path):
-    async def use():
-        made = caches(tmp_path)
-        seeded = wish(owner=(7, 8), mode=0o751)
-        for content in ("one", "two"):
-            async with made.acquire(seeded, lambda path, text=content: _seed(path, text)) as path:
-                pass
-        return path
-
-    path = asyncio.run(use())
+async def test_initial_content_owner_and_mode(tmp_path):
+    made = caches(tmp_path)
+    seeded = wish(owner=(7, 8), mode=0o751)
+    for content in ("one", "two"):
+        async with made.acquire(seeded, lambda path, text=content: _seed(path, text)) as path:
+            pass
     assert (path / "f").read_text() == "one", "only a new cache is filled"
     found = path.stat()
     assert (found.st_uid, found.st_gid, found.st_mode & 0o7777) == (7, 8, 0o751)

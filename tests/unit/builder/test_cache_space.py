@@ -1,6 +1,5 @@
 """Steps of one space are nobody else's."""
 
-import asyncio
 from contextlib import nullcontext
 
 from sampan.builder.cache import Made
@@ -36,24 +35,18 @@ class Remembering:
         return nullcontext()
 
 
-def test_a_space_finds_its_own_steps_only():
+async def test_a_space_finds_its_own_steps_only():
     shared = Remembering()
     alice, again, bob = (CacheSpace(shared, name) for name in ("alice", "alice", "bob"))
-
-    async def run():
-        await alice.record([Made(KEY, STEP, "hers")])
-        assert await again.find(KEY, STEP) == await again.find_layer("apart") == "hers"
-        assert await again.why(KEY, STEP) == (Reason(Changed.BASE),)
-        for other in (bob, shared):
-            assert await other.find(KEY, STEP) is None
-            assert await other.find_layer("apart") is None
-            assert await other.why(KEY, STEP) == (Reason(Changed.NEVER_CACHED),), (
-                "nor what it was like"
-            )
-        await shared.record([Made(KEY, STEP, "everybody's")])
-        assert await bob.find(KEY, STEP) is None
-
-    asyncio.run(run())
+    await alice.record([Made(KEY, STEP, "hers")])
+    assert await again.find(KEY, STEP) == await again.find_layer("apart") == "hers"
+    assert await again.why(KEY, STEP) == (Reason(Changed.BASE),)
+    for other in (bob, shared):
+        assert await other.find(KEY, STEP) is None
+        assert await other.find_layer("apart") is None
+        assert await other.why(KEY, STEP) == (Reason(Changed.NEVER_CACHED),), "nor what it was like"
+    await shared.record([Made(KEY, STEP, "everybody's")])
+    assert await bob.find(KEY, STEP) is None
 
 
 def test_the_space_is_the_one_that_parts_cache_mounts():

@@ -4,7 +4,6 @@ import bz2
 import gzip
 import io
 import lzma
-import tarfile
 import time
 
 import pytest
@@ -24,28 +23,15 @@ from sampan.builder.selection import (
 )
 from sampan.builder.trees import LinkLoop, resolve
 from sampan.errors import SampanError
+from tarballs import folder, member, packed, symlink
 
 
 def archive(*members):
     """Members are (name, content or None for a folder or "->target" for a link)."""
-    out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w") as tar:
-        for name, content in members:
-            info = tarfile.TarInfo(name)
-            info.uid = 1234
-            info.mtime = 1_000_000_000
-            if content is None:
-                info.type = tarfile.DIRTYPE
-                info.mode = 0o755
-                tar.addfile(info)
-            elif isinstance(content, str):
-                info.type = tarfile.SYMTYPE
-                info.linkname = content.removeprefix("->")
-                tar.addfile(info)
-            else:
-                info.size = len(content)
-                tar.addfile(info, io.BytesIO(content))
-    return out.getvalue()
+    make = {bytes: member, str: lambda name, target: symlink(name, target[2:])}
+    return packed(
+        *(make[type(one)](name, one) if one is not None else folder(name) for name, one in members)
+    )
 
 
 FILES = archive(
@@ -166,12 +152,8 @@ def test_selection_failures(context):
 
 def test_hash_sees_content_and_mode_but_not_time(tmp_path):
     def hashed(content, mode=0o644, mtime=1):
-        out = io.BytesIO()
-        with tarfile.open(fileobj=out, mode="w") as tar:
-            info = tarfile.TarInfo("d/f")
-            info.size, info.mode, info.mtime = len(content), mode, mtime
-            tar.addfile(info, io.BytesIO(content))
-        with read_context(io.BytesIO(out.getvalue()), tmp_path) as tree:
+        data = packed(member("d/f", content, mode=mode, mtime=mtime))
+        with read_context(io.BytesIO(data), tmp_path) as tree:
             return content_hash(select(tree, "d", keyword="COPY", from_context=True))
 
     assert hashed(b"x") == hashed(b"x", mtime=99)

@@ -54,121 +54,97 @@ def opened(tmp_path):
     return copies
 
 
-def test_only_what_has_changed_is_asked_for(tmp_path, directory):
-    async def main():
-        directory.files = {"a": "one", "b": "two"}
-        copy, _ = await directory.fetch(opened(tmp_path))
-        assert directory.sent == ["a", "b"]
+async def test_only_what_has_changed_is_asked_for(tmp_path, directory):
+    directory.files = {"a": "one", "b": "two"}
+    copy, _ = await directory.fetch(opened(tmp_path))
+    assert directory.sent == ["a", "b"]
+    copy.close()
+    directory.files = {"b": "three"}
+    copies = opened(tmp_path)  # another daemon
+    _, tree = await directory.fetch(copies)
+    assert directory.sent == ["b"]
+    assert (tree.names(""), content(tree, "b")) == (["b"], b"three")
+    _, tree = await directory.fetch(copies)
+    assert (directory.sent, content(tree, "b")) == ([], b"three")
+
+
+async def test_a_part_of_the_directory_leaves_the_rest_of_the_copy(tmp_path, directory):
+    copies = opened(tmp_path)
+    directory.files = {"a": "one", "b": "two"}
+    await directory.fetch(copies)
+    directory.files = {"a": "one"}
+    await directory.fetch(copies, "a only")
+    directory.files = {"a": "one", "b": "two"}
+    _, tree = await directory.fetch(copies)
+    assert (directory.sent, content(tree, "b")) == ([], b"two")
+
+
+async def test_old_contents_give_back_their_room(tmp_path, directory):
+    copies = opened(tmp_path)
+    for text in ("x" * (1 << 20), "y"):
+        directory.files = {"a": text, "b": "kept"}
+        copy, tree = await directory.fetch(copies)
         copy.close()
-        directory.files = {"b": "three"}
-        copies = opened(tmp_path)  # another daemon
-        _, tree = await directory.fetch(copies)
-        assert directory.sent == ["b"]
-        assert (tree.names(""), content(tree, "b")) == (["b"], b"three")
-        _, tree = await directory.fetch(copies)
-        assert (directory.sent, content(tree, "b")) == ([], b"three")
-
-    asyncio.run(main())
+    [info] = await copies.list()
+    assert info.size_bytes < 1 << 20
+    assert content(tree, "b") == b"kept"
 
 
-def test_a_part_of_the_directory_leaves_the_rest_of_the_copy(tmp_path, directory):
-    async def main():
-        copies = opened(tmp_path)
-        directory.files = {"a": "one", "b": "two"}
-        await directory.fetch(copies)
-        directory.files = {"a": "one"}
-        await directory.fetch(copies, "a only")
-        directory.files = {"a": "one", "b": "two"}
-        _, tree = await directory.fetch(copies)
-        assert (directory.sent, content(tree, "b")) == ([], b"two")
-
-    asyncio.run(main())
+async def test_a_copy_of_another_boot_is_not_trusted(tmp_path, directory):
+    directory.files = {"a": "one"}
+    copies = opened(tmp_path)
+    await directory.fetch(copies)
+    copies._boot = "another"
+    copies.clean()
+    assert list((tmp_path / "contexts").iterdir()) == []
 
 
-def test_old_contents_give_back_their_room(tmp_path, directory):
-    async def main():
-        copies = opened(tmp_path)
-        for text in ("x" * (1 << 20), "y"):
-            directory.files = {"a": text, "b": "kept"}
-            copy, tree = await directory.fetch(copies)
-            copy.close()
-        [info] = await copies.list()
-        assert info.size_bytes < 1 << 20
-        assert content(tree, "b") == b"kept"
-
-    asyncio.run(main())
+async def test_a_copy_in_use_is_not_removed(tmp_path, directory):
+    copies = opened(tmp_path)
+    directory.files = {"a": "one"}
+    copy, _ = await directory.fetch(copies)
+    [info] = await copies.list()
+    assert info.in_use
+    assert await copies.remove([info.key]) == 0
+    copy.close()
+    assert await copies.remove([info.key]) == 1
+    assert await copies.list() == []
 
 
-def test_a_copy_of_another_boot_is_not_trusted(tmp_path, directory):
-    async def main():
-        directory.files = {"a": "one"}
-        copies = opened(tmp_path)
-        await directory.fetch(copies)
-        copies._boot = "another"
-        copies.clean()
-        assert list((tmp_path / "contexts").iterdir()) == []
-
-    asyncio.run(main())
-
-
-def test_a_copy_in_use_is_not_removed(tmp_path, directory):
-    async def main():
-        copies = opened(tmp_path)
-        directory.files = {"a": "one"}
-        copy, _ = await directory.fetch(copies)
-        [info] = await copies.list()
-        assert info.in_use
-        assert await copies.remove([info.key]) == 0
-        copy.close()
-        assert await copies.remove([info.key]) == 1
-        assert await copies.list() == []
-
-    asyncio.run(main())
+async def test_links_need_their_target_in_the_same_transfer(tmp_path, directory):
+    copies = opened(tmp_path)
+    copy = await copies.open(("client",), "context")
+    arrivals = Arrivals(directory.root, copy)
+    index = arrivals.announce(Entry(name="a", size_bytes=1), b"a")
+    arrivals.announce(Entry(name="b", kind=Kind.HARD_LINK, link="a"), b"b")
+    arrivals.data(index, b"!")
+    arrivals.end(index)
+    await copy.keep("all", arrivals.found)
+    later = Arrivals(directory.root, copy)
+    assert not later.recall(b"b")
+    assert later.recall(b"a")
+    assert later.recall(b"b")
+    assert content(later.tree(), "b") == b"!"
 
 
-def test_links_need_their_target_in_the_same_transfer(tmp_path, directory):
-    async def main():
-        copies = opened(tmp_path)
-        copy = await copies.open(("client",), "context")
-        arrivals = Arrivals(directory.root, copy)
-        index = arrivals.announce(Entry(name="a", size_bytes=1), b"a")
-        arrivals.announce(Entry(name="b", kind=Kind.HARD_LINK, link="a"), b"b")
-        arrivals.data(index, b"!")
+async def test_a_file_that_grew_on_its_way_keeps_its_content(tmp_path, directory):
+    copies = opened(tmp_path)
+    copy = await copies.open(("client",), "context")
+    arrivals = Arrivals(tmp_path / "scratch", copy)
+    for name, size in (("log", 2), ("other", 4)):
+        index = arrivals.announce(Entry(name=name, size_bytes=size), name.encode())
+        arrivals.data(index, b"more")
         arrivals.end(index)
-        await copy.keep("all", arrivals.found)
-        later = Arrivals(directory.root, copy)
-        assert not later.recall(b"b")
-        assert later.recall(b"a")
-        assert later.recall(b"b")
-        assert content(later.tree(), "b") == b"!"
-
-    asyncio.run(main())
+    await copy.keep("all", arrivals.found)
+    assert content(arrivals.tree(), "log") == b"more"
 
 
-def test_a_file_that_grew_on_its_way_keeps_its_content(tmp_path, directory):
-    async def main():
-        copies = opened(tmp_path)
-        copy = await copies.open(("client",), "context")
-        arrivals = Arrivals(tmp_path / "scratch", copy)
-        for name, size in (("log", 2), ("other", 4)):
-            index = arrivals.announce(Entry(name=name, size_bytes=size), name.encode())
-            arrivals.data(index, b"more")
-            arrivals.end(index)
-        await copy.keep("all", arrivals.found)
-        assert content(arrivals.tree(), "log") == b"more"
-
-    asyncio.run(main())
-
-
-def test_a_build_that_is_cancelled_leaves_no_file_open(tmp_path):
-    async def main():
-        copies = opened(tmp_path)
-        before = count_open()
-        opening = asyncio.ensure_future(copies.open(("client",), "context"))
-        await asyncio.sleep(0)
-        opening.cancel()
-        await asyncio.wait([opening])
-        assert opening.cancelled()
-        assert count_open() == before
-
-    asyncio.run(main())
+async def test_a_build_that_is_cancelled_leaves_no_file_open(tmp_path):
+    copies = opened(tmp_path)
+    before = count_open()
+    opening = asyncio.ensure_future(copies.open(("client",), "context"))
+    await asyncio.sleep(0)
+    opening.cancel()
+    await asyncio.wait([opening])
+    assert opening.cancelled()
+    assert count_open() == before

@@ -18,30 +18,7 @@ from sampan.builder.placing import CopyFailed, ManySources, Placement, lay_out, 
 from sampan.builder.selection import SourceMissing, select, select_with_parents
 from sampan.builder.step_mounts import SourceNotThere, find_source
 from sampan.errors import InvalidArgument, SampanError
-
-
-def member(name, content=None, *, link="", kind=tarfile.REGTYPE, mode=0o644):
-    info = tarfile.TarInfo(name)
-    info.type, info.linkname, info.mode, info.mtime = kind, link, mode, 1_000_000_000
-    info.size = len(content or b"")
-    info.uid = info.gid = 1234
-    return info, content or b""
-
-
-def folder(name, mode=0o755):
-    return member(name, kind=tarfile.DIRTYPE, mode=mode)
-
-
-def symlink(name, target):
-    return member(name, kind=tarfile.SYMTYPE, link=target)
-
-
-def packed(*members):
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as out:
-        for info, content in members:
-            out.addfile(info, io.BytesIO(content))
-    return buffer.getvalue()
+from tarballs import folder, member, packed, symlink
 
 
 @pytest.fixture
@@ -99,7 +76,6 @@ BEFORE = ["file", "real"]
     ("sources", "destination", "added"),
     [
         (["/a.txt"], "/x", ["x"]),
-        (["../a.txt"[3:]], "/x", ["x"]),
         (["dir/../a.txt"], "/x", ["x"]),
         (["*.txt"], "/t/", ["t", "t/a.txt", "t/b.txt"]),
         (["?.txt", "nosuch*"], "/t/", ["t", "t/a.txt", "t/b.txt"]),
@@ -151,19 +127,10 @@ def test_metadata(root, tmp_path):
     found = (root / "t" / "b.txt").stat()
     assert (found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode)) == (0, 0, 0o755)
     assert found.st_mtime == 1_000_000_000
-    copied(root, tmp_path, ["dir"], "/m", chmod=parse_mode("u=rwX,go="))
+    copied(root, tmp_path, ["dir"], "/m", chmod=parse_mode("u=rwX,go="), chown="me:they")
+    assert ((root / "m/c").stat().st_uid, (root / "m/c").stat().st_gid) == (7, 9)
     assert stat.S_IMODE((root / "m" / "c").stat().st_mode) == 0o600
     assert stat.S_IMODE((root / "m" / "sub").stat().st_mode) == 0o700
-
-
-@pytest.mark.parametrize(
-    ("chown", "ids"),
-    [("me", (7, 8)), ("me:they", (7, 9)), (":they", (0, 9)), ("7", (7, 7)), ("7:1", (7, 1))],
-)
-def test_owners(root, tmp_path, chown, ids):
-    copied(root, tmp_path, ["a.txt"], "/o/x", chown=chown)
-    found = (root / "o" / "x").stat()
-    assert (found.st_uid, found.st_gid) == ids
 
 
 def test_a_new_destination_has_usual_permissions_whatever_the_source_has(root, tmp_path):

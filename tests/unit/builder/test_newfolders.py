@@ -14,28 +14,18 @@ from sampan.builder.newfolders import CopyFailed, NewFolders
 from sampan.builder.placing import Placement, place
 from sampan.builder.selection import select
 from sampan.store.diff import write_layer
+from tarballs import folder, member, packed
 
 EPOCH_NS = 900_000_000_000_000_000
 LONG = "long-" * 50
-
-
-def member(name, content=b"", *, kind=tarfile.REGTYPE, link="", mode=0o644, xattrs=None):
-    info = tarfile.TarInfo(name)
-    info.type, info.linkname, info.mode, info.mtime = kind, link, mode, 1_000_000_000.25
-    info.size = len(content)
-    info.pax_headers = {f"SCHILY.xattr.{key}": value for key, value in (xattrs or {}).items()}
-    return info, content
-
-
-def folder(name, mode=0o755):
-    return member(name, kind=tarfile.DIRTYPE, mode=mode)
+XATTRS = {"SCHILY.xattr.user.note": "kept", "SCHILY.xattr.trusted.overlay.opaque": "y"}
 
 
 FILES = (
     member("top", b"top"),
     folder("a", 0o2770),
-    member("a/setuid", b"x" * 700, mode=0o4755),
-    member("a/noted", b"n", xattrs={"user.note": "kept", "trusted.overlay.opaque": "y"}),
+    member("a/setuid", b"x" * 700, mode=0o4755, mtime=1_000_000_000.25),
+    member("a/noted", b"n", pax_headers=XATTRS),
     member("a/link", kind=tarfile.SYMTYPE, link="../top", mode=0o777),
     member("a/pipe", kind=tarfile.FIFOTYPE),
     member("a/.wh.name", b"an odd name"),
@@ -54,11 +44,7 @@ FILES = (
 
 
 def context(scratch, members):
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w", format=tarfile.PAX_FORMAT) as out:
-        for info, content in members:
-            out.addfile(info, io.BytesIO(content))
-    return read_context(io.BytesIO(buffer.getvalue()), scratch)
+    return read_context(io.BytesIO(packed(*members)), scratch)
 
 
 def as_a_tree(scratch, members):
@@ -84,13 +70,8 @@ def copied(root, tree, source, wanted, later):
     place(root, selected, wanted, later)
     out = io.BytesIO()
     fill = partial(later.fill, root) if later else None
-    write_layer(root, _Written(out), latest_ns=EPOCH_NS, is_still=True, fill=fill)
+    write_layer(root, out, latest_ns=EPOCH_NS, is_still=True, fill=fill)
     return _seen(root), out.getvalue()
-
-
-class _Written:
-    def __init__(self, out):
-        self.write = out.write
 
 
 def _seen(root):
@@ -136,7 +117,7 @@ def test_a_new_folder_waits_for_its_files(tmp_path):
         selected = select(tree, ".", keyword="COPY", from_context=True)
         place(root, selected, placement("/src/"), later)
         assert not list((root / "src").iterdir())
-        write_layer(root, _Written(io.BytesIO()), fill=partial(later.fill, root))
+        write_layer(root, io.BytesIO(), fill=partial(later.fill, root))
     assert (root / "src" / "there" / "new" / "file").read_text() == "new"
 
 
@@ -149,5 +130,5 @@ def test_no_source_makes_a_whiteout(tmp_path):
         selected = select(tree, ".", keyword="COPY", from_context=True)
         place(root, selected, placement("/src/"), later)
         with pytest.raises(CopyFailed, match="operation not permitted"):
-            write_layer(root, _Written(io.BytesIO()), fill=partial(later.fill, root))
+            write_layer(root, io.BytesIO(), fill=partial(later.fill, root))
     assert not (root / "src" / "dir" / "passwd").exists()

@@ -25,12 +25,9 @@ def test_the_bound_holds_and_is_used():
     assert asyncio.run(count_most(StepSlots(3))) == 3
 
 
-def test_a_program_that_never_ends_gives_up_its_slot_once():
-    async def main():
-        slots = StepSlots(1, hold_s=0)
-        async with slots.take(), slots.take():
-            pass
-        slots._hold_s = None
-        return await count_most(slots)
-
-    assert asyncio.run(main()) == 1
+async def test_a_program_that_never_ends_gives_up_its_slot_once():
+    slots = StepSlots(1, hold_s=0)
+    async with slots.take(), slots.take():
+        pass
+    slots._hold_s = None
+    assert (await count_most(slots)) == 1

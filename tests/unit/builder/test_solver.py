@@ -70,28 +70,20 @@ class Events(list):
         return None
 
 
-def run(coroutine):
-    return asyncio.run(coroutine)
-
-
 def test_solves_inputs_first_and_each_once():
     base = FakeOp("base")
     vertex = Vertex(base)
     top = Vertex(FakeOp("top"), (Vertex(FakeOp("left"), (vertex,)), vertex))
-    result = run(Solver(FakeCache(), use_cache=True).solve(top, Events()))
+    result = asyncio.run(Solver(FakeCache(), use_cache=True).solve(top, Events()))
     assert result.identity == "made:top"
     assert base.runs == 1
 
 
-def test_side_by_side_solvers_of_one_vertex_share_the_work():
+async def test_side_by_side_solvers_of_one_vertex_share_the_work():
     op = FakeOp("shared")
     vertex = Vertex(op)
-
-    async def both():
-        solver = Solver(FakeCache(), use_cache=True)
-        await asyncio.gather(solver.solve(vertex, Events()), solver.solve(vertex, Events()))
-
-    run(both())
+    solver = Solver(FakeCache(), use_cache=True)
+    await asyncio.gather(solver.solve(vertex, Events()), solver.solve(vertex, Events()))
     assert op.runs == 1
 
 
@@ -105,7 +97,7 @@ def test_second_build_uses_the_cache_and_says_so():
         await solver.save()
         return events
 
-    first, second = run(build()), run(build())
+    first, second = asyncio.run(build()), asyncio.run(build())
     assert op.runs == 1
     assert first == [
         progress.StepStarted(1, 1, "A"),
@@ -119,42 +111,30 @@ def test_second_build_uses_the_cache_and_says_so():
     ]
 
 
-def test_without_cache_everything_is_made_and_recorded():
+async def test_without_cache_everything_is_made_and_recorded():
     cache, op = FakeCache(), FakeOp("a")
     cache.known[cache_key("a", "").digest] = Made("old")
-
-    async def build():
-        solver = Solver(cache, use_cache=False)
-        await solver.solve(Vertex(op), Events())
-        await solver.save()
-
-    run(build())
+    solver = Solver(cache, use_cache=False)
+    await solver.solve(Vertex(op), Events())
+    await solver.save()
     assert cache.known[cache_key("a", "").digest].identity == "made:a"
 
 
-def test_failure_keeps_what_was_made_before():
+async def test_failure_keeps_what_was_made_before():
     cache = FakeCache()
     top = Vertex(FakeOp("bad", failure=ValueError("x")), (Vertex(FakeOp("good")),))
-
-    async def build():
-        solver = Solver(cache, use_cache=True)
-        with pytest.raises(ValueError, match="x"):
-            await solver.solve(top, Events())
-        await solver.save()
-
-    run(build())
+    solver = Solver(cache, use_cache=True)
+    with pytest.raises(ValueError, match="x"):
+        await solver.solve(top, Events())
+    await solver.save()
     assert cache.names == ["good"]
 
 
-def test_ops_without_key_are_never_cached():
+async def test_ops_without_key_are_never_cached():
     cache = FakeCache()
-
-    async def build():
-        solver = Solver(cache, use_cache=True)
-        await solver.solve(Vertex(FakeOp("source", cached=False)), Events())
-        await solver.save()
-
-    run(build())
+    solver = Solver(cache, use_cache=True)
+    await solver.solve(Vertex(FakeOp("source", cached=False)), Events())
+    await solver.save()
     assert cache.known == {}
 
 
@@ -168,8 +148,8 @@ def test_one_stage_can_be_made_anew():
         await solver.save()
         return events
 
-    run(build(use_cache=True))
-    events = run(build(use_cache=False))
+    asyncio.run(build(use_cache=True))
+    events = asyncio.run(build(use_cache=False))
     assert op.runs == 2
     assert progress.CacheMissed((progress.Reason(progress.Changed.NO_CACHE),)) in events
 
@@ -180,35 +160,26 @@ class TalkingOp(FakeOp):
         return await super().run(inputs, emit)
 
 
-def test_early_input_is_solved_once_and_told_within_the_step_that_needs_it():
+async def test_early_input_is_solved_once_and_told_within_the_step_that_needs_it():
     op = TalkingOp("source", cached=False)
     source = Vertex(op, shows_result=False)
     step = Vertex(FakeOp("copy"), (Vertex(FakeOp("base")), source), StepLabel(1, 1, "COPY"))
-
-    async def build():
-        events = Events()
-        solver = Solver(FakeCache(), use_cache=True)
-        await solver.begin(source)
-        assert events == []
-        await solver.solve(step, events)
-        return events
-
-    events = run(build())
+    events = Events()
+    solver = Solver(FakeCache(), use_cache=True)
+    await solver.begin(source)
+    assert events == []
+    await solver.solve(step, events)
     assert op.runs == 1
     told = events.index(progress.Notice("pulling"))
     assert events.index(progress.StepStarted(1, 1, "COPY")) < told
 
 
-def test_early_failure_is_told_to_who_asks():
+async def test_early_failure_is_told_to_who_asks():
     source = Vertex(FakeOp("source", failure=ValueError("gone")))
-
-    async def build():
-        solver = Solver(FakeCache(), use_cache=True)
-        await solver.begin(source)
-        with pytest.raises(ValueError, match="gone"):
-            await solver.solve(source, Events())
-
-    run(build())
+    solver = Solver(FakeCache(), use_cache=True)
+    await solver.begin(source)
+    with pytest.raises(ValueError, match="gone"):
+        await solver.solve(source, Events())
 
 
 class LinkedOp(FakeOp):
@@ -236,9 +207,9 @@ def test_a_layer_that_was_made_on_another_base_is_put_on_this_one(gone):
         await solver.save()
         return result.identity, progress.CacheUsed() in events
 
-    assert run(build("one", LinkedOp("copy"))) == ("made:copy", False)
+    assert asyncio.run(build("one", LinkedOp("copy"))) == ("made:copy", False)
     op = LinkedOp("copy")
     op.gone = gone
     expected = ("made:copy", False) if gone else ("layer of made:copy on made:two", True)
-    assert run(build("two", op)) == expected
-    assert run(build("two", LinkedOp("copy"))) == (expected[0], True)  # by its own key
+    assert asyncio.run(build("two", op)) == expected
+    assert asyncio.run(build("two", LinkedOp("copy"))) == (expected[0], True)  # by its own key

@@ -7,6 +7,7 @@ from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.lint import lint
 from sampan.builder.dockerfile.rules import BadCheck, Rule, parse_checks
 from sampan.builder.dockerfile.stages import parse_dockerfile
+from unit.builder.tables import read_table
 
 EXPERIMENTAL = "# check=experimental=all\n"
 
@@ -16,150 +17,9 @@ def found(text, given=None, excluded=None):
     return [(one.rule.name, one.where.first_line, one.message) for one in linted.warnings]
 
 
-@pytest.mark.parametrize(
-    ("text", "rule", "line", "message"),
-    [
-        ("FROM a AS Base\n", "StageNameCasing", 1, "Stage name 'Base' should be lowercase"),
-        ("FROM a as x\n", "FromAsCasing", 1, "'as' and 'FROM' keywords' casing do not match"),
-        ("FROM a\nRUN x \\\n\n  y\n", "NoEmptyContinuation", 4, "Empty continuation line"),
-        (
-            "FROM a\nRUN x\nrun y\n",
-            "ConsistentInstructionCasing",
-            3,
-            "Command 'run' should match the case of the command majority (uppercase)",
-        ),
-        (
-            "from a\nrun x\nWorkdir /x\n",
-            "ConsistentInstructionCasing",
-            3,
-            "Command 'Workdir' should match the case of the command majority (lowercase)",
-        ),
-        (
-            "FROM a AS x\nFROM b AS x\n",
-            "DuplicateStageName",
-            2,
-            'Duplicate stage name "x", stage names should be unique',
-        ),
-        (
-            "FROM a AS scratch\n",
-            "ReservedStageName",
-            1,
-            'Stage name should not use the same name as reserved stage "scratch"',
-        ),
-        ("FROM a$x\n", "UndefinedArgInFrom", 1, "FROM argument 'x' is not declared"),
-        (
-            "FROM a\nWORKDIR x\n",
-            "WorkdirRelativePath",
-            2,
-            'Relative workdir "x" can have unexpected results if the base image changes',
-        ),
-        (
-            "FROM a\nMAINTAINER me\n",
-            "MaintainerDeprecated",
-            2,
-            "Maintainer instruction is deprecated in favor of using label",
-        ),
-        (
-            "FROM a\nCMD x\n",
-            "JSONArgsRecommended",
-            2,
-            (
-                "JSON arguments recommended for CMD to prevent unintended behavior related to OS "
-                "signals"
-            ),
-        ),
-        (
-            'FROM a\nCMD ["x"]\nCMD ["y"]\n',
-            "MultipleInstructionsDisallowed",
-            2,
-            (
-                "Multiple CMD instructions should not be used in the same stage because only the "
-                "last one will be used"
-            ),
-        ),
-        (
-            "FROM a\nENV DB_PASSWORD=x\n",
-            "SecretsUsedInArgOrEnv",
-            2,
-            'Do not use ARG or ENV instructions for sensitive data (ENV "DB_PASSWORD")',
-        ),
-        (
-            "FROM a\nARG GITHUB_token\n",
-            "SecretsUsedInArgOrEnv",
-            2,
-            'Do not use ARG or ENV instructions for sensitive data (ARG "GITHUB_token")',
-        ),
-        (
-            "FROM a\nENV a b\n",
-            "LegacyKeyValueFormat",
-            2,
-            '"ENV key=value" should be used instead of legacy "ENV key value" format',
-        ),
-        (
-            "FROM --platform=$TARGETPLATFORM a\n",
-            "RedundantTargetPlatform",
-            1,
-            (
-                "Setting platform to predefined $TARGETPLATFORM in FROM is redundant as this is "
-                "the default behavior"
-            ),
-        ),
-        (
-            "FROM --platform=linux/amd64 a\n",
-            "FromPlatformFlagConstDisallowed",
-            1,
-            'FROM --platform flag should not use constant value "linux/amd64"',
-        ),
-        (
-            "ARG V\nFROM a:$V\n",
-            "InvalidDefaultArgInFrom",
-            2,
-            "Default value for ARG a:$V results in empty or invalid base image name",
-        ),
-        (
-            f"ARG V={'_' * 60}!\nFROM a$V\n",
-            "InvalidDefaultArgInFrom",
-            2,
-            "Default value for ARG a$V results in empty or invalid base image name",
-        ),
-        (
-            "FROM a\nEXPOSE 80/TCP\n",
-            "ExposeProtoCasing",
-            2,
-            "Defined protocol '80/TCP' in EXPOSE instruction should be lowercase",
-        ),
-        (
-            "FROM a\nEXPOSE 80:80\n",
-            "ExposeInvalidFormat",
-            2,
-            (
-                "EXPOSE instruction should not define an IP address or host-port mapping, found "
-                "'80:80'"
-            ),
-        ),
-        (
-            f"{EXPERIMENTAL}# wrong words\nFROM a AS x\n",
-            "InvalidDefinitionDescription",
-            3,
-            "Comment for FROM should follow the format: `# x <description>`",
-        ),
-        (
-            f"{EXPERIMENTAL}FROM a\n# wrong\n\nARG x y\n",
-            "InvalidDefinitionDescription",
-            5,
-            "Comment for ARG should follow the format: `# <arg_key> <description>`",
-        ),
-        ("FROM a:${V:-1}\n", "UndefinedArgInFrom", 1, "FROM argument 'V' is not declared"),
-        (
-            "FROM --platform=$BULIDPLATFORM a\n",
-            "UndefinedArgInFrom",
-            1,
-            "FROM argument 'BULIDPLATFORM' is not declared (did you mean BUILDPLATFORM?)",
-        ),
-    ],
-)
+@pytest.mark.parametrize(("text", "rule", "line", "message"), read_table("lint-rules.txt"))
 def test_rule(text, rule, line, message):
-    assert found(text) == [(rule, line, message)]
+    assert found(text) == [(rule, int(line), message)]
 
 
 @pytest.mark.parametrize(
@@ -178,6 +38,11 @@ def test_rule(text, rule, line, message):
         "FROM a\nEXPOSE 80/tcp 90-91/udp $PORT/${PROTO:-tcp}\n",
         "# wrong words\nFROM a AS x\n",
         f"{EXPERIMENTAL}# x is good\nFROM a AS x\n# y too\nARG y\n\n# far\n#\nARG z\n",
+        'FROM a\nSHELL ["/bin/bash", "-c"]\nCMD x $HOME\n',
+        'FROM a AS b\nSHELL ["/bin/bash", "-c"]\nFROM b\nENTRYPOINT x\n',
+        'FROM a\nWORKDIR "/app"\n',
+        "ARG V\nFROM name:prefix-$V\n",
+        "FROM a\nARG DOCKER_AUTH_VERSION\nENV TOKEN_FILE=/x\n",
     ],
 )
 def test_nothing_to_say(text):
@@ -219,20 +84,6 @@ def test_every_rule_has_its_number_of_facts():
     for rule in Rule:
         assert rule.text.format("a", "b", "c")
         assert rule.description
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        'FROM a\nSHELL ["/bin/bash", "-c"]\nCMD x $HOME\n',
-        'FROM a AS b\nSHELL ["/bin/bash", "-c"]\nFROM b\nENTRYPOINT x\n',
-        'FROM a\nWORKDIR "/app"\n',
-        "ARG V\nFROM name:prefix-$V\n",
-        "FROM a\nARG DOCKER_AUTH_VERSION\nENV TOKEN_FILE=/x\n",
-    ],
-)
-def test_what_is_meant_so_is_no_warning(text):
-    assert found(text) == []
 
 
 @pytest.mark.parametrize(

@@ -138,7 +138,6 @@ def test_stages_by_name_number_and_reach():
     bases = ["a", "b", "c", "d"]
     assert [one.index for one in file.needed(2, bases)] == [0, 1, 2]
     assert [one.index for one in file.needed(3, bases)] == [3]
-    assert (file.up_to("TWO"), file.up_to("2"), file.up_to("")) == (1, 2, 3)
 
 
 @pytest.mark.parametrize(

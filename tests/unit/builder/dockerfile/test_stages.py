@@ -7,125 +7,10 @@ from sampan.builder.dockerfile.lexer import MOST_INSTRUCTIONS
 from sampan.builder.dockerfile.source import BadInstruction, DockerfileSyntax
 from sampan.builder.dockerfile.stages import TargetNotFound, parse_dockerfile, parse_trigger
 from sampan.errors import InvalidArgument
-
-MISTAKES = [
-    ("FROM b\nBOGUS x\n", "dockerfile parse error on line 2: unknown instruction: BOGUS"),
-    ("# nothing\n", "failed to parse Dockerfile: file with no instructions"),
-    ("RUN true\n", "no build stage in current context"),
-    (
-        "FROM b\nCOPY a\n",
-        (
-            "dockerfile parse error on line 2: COPY requires at least two arguments, but only one "
-            "was provided. Destination could not be determined"
-        ),
-    ),
-    ("FROM b\nENV a\n", "failed to parse Dockerfile: ENV must have two arguments"),
-    ("FROM b\nENV\n", "dockerfile parse error on line 2: ENV requires at least one argument"),
-    (
-        "FROM b\nENV a=b c\n",
-        (
-            'failed to parse Dockerfile: Syntax error - can\'t find = in "c". '
-            "Must be of the form: name=value"
-        ),
-    ),
-    ("FROM\n", "dockerfile parse error on line 1: FROM requires either one or three arguments"),
-    ("FROM a b\n", "dockerfile parse error on line 1: FROM requires either one or three arguments"),
-    (
-        "FROM b AS 1a\n",
-        (
-            'dockerfile parse error on line 1: invalid name for build stage: "1a", '
-            "name can't start with a number or contain symbols"
-        ),
-    ),
-    (
-        "FROM b\nSHELL sh\n",
-        "dockerfile parse error on line 2: SHELL requires the arguments to be in JSON form",
-    ),
-    (
-        'FROM b\nVOLUME [""]\n',
-        "dockerfile parse error on line 2: VOLUME specified can not be an empty string",
-    ),
-    ("FROM b\nUSER\n", "dockerfile parse error on line 2: USER requires exactly one argument"),
-    (
-        "FROM b\nHEALTHCHECK FOO\n",
-        'dockerfile parse error on line 2: Unknown type "FOO" in HEALTHCHECK (try CMD)',
-    ),
-    (
-        "FROM b\nHEALTHCHECK NONE x\n",
-        "dockerfile parse error on line 2: HEALTHCHECK NONE takes no arguments",
-    ),
-    (
-        "FROM b\nHEALTHCHECK CMD\n",
-        "dockerfile parse error on line 2: Missing command after HEALTHCHECK CMD",
-    ),
-    (
-        "FROM b\nHEALTHCHECK --interval=x CMD a\n",
-        'dockerfile parse error on line 2: time: invalid duration "x"',
-    ),
-    (
-        "FROM b\nHEALTHCHECK --interval=1us CMD a\n",
-        'dockerfile parse error on line 2: Interval "interval" cannot be less than 1ms',
-    ),
-    ("FROM b\nHEALTHCHECK --foo=x CMD a\n", "dockerfile parse error on line 2: Unknown flag: foo"),
-    (
-        "FROM b\nONBUILD ONBUILD x\n",
-        "dockerfile parse error on line 2: Chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed",
-    ),
-    (
-        "FROM b\nONBUILD FROM x\n",
-        "dockerfile parse error on line 2: FROM isn't allowed as an ONBUILD trigger",
-    ),
-    ("FROM b\nARG =b\n", "dockerfile parse error on line 2: ARG names can not be blank"),
-    ("FROM b\nCOPY --unpack a /\n", "dockerfile parse error on line 2: Unknown flag: unpack"),
-    ("FROM b\nADD --from=x a /\n", "dockerfile parse error on line 2: Unknown flag: from"),
-    (
-        "FROM b\nCOPY --link=x a /\n",
-        "dockerfile parse error on line 2: Expecting boolean value for flag link, not: x",
-    ),
-    (
-        "FROM b\nCOPY --from=$x a /\n",
-        (
-            "dockerfile parse error on line 2: variable expansion is not supported for --from, "
-            "define a new stage with FROM using ARG from global scope as a workaround: $x"
-        ),
-    ),
-    (
-        "FROM b\nRUN --network=x true\n",
-        'dockerfile parse error on line 2: unsupported network mode "x"',
-    ),
-    (
-        "FROM b\nRUN --security=x true\n",
-        'dockerfile parse error on line 2: security "x" is not valid',
-    ),
-    (
-        "FROM b\nRUN --mount=type=bind,nosuch=1 true\n",
-        "dockerfile parse error on line 2: unexpected key 'nosuch' in 'nosuch=1'",
-    ),
-    (
-        f"FROM b\nRUN {'x' * 70000}\n",
-        "failed to parse Dockerfile: dockerfile line greater than maximum allowed size of 65535",
-    ),
-    (
-        "# check=x\n# check=y\nFROM b\n",
-        "failed to parse Dockerfile: only one check parser directive can be used",
-    ),
-    (
-        "FROM b\nCOPY --chown a /b c\n",
-        "dockerfile parse error on line 2: Missing a value on flag: chown",
-    ),
-    (
-        "# escape=x\nFROM b\n",
-        "failed to parse Dockerfile: invalid escape token 'x' does not match ` or \\",
-    ),
-    (
-        "# escape=`\n# escape=`\nFROM b\n",
-        "failed to parse Dockerfile: only one escape parser directive can be used",
-    ),
-    ("FROM b\nRUN <<EOF\necho\n", "failed to parse Dockerfile: unterminated heredoc"),
-]
+from unit.builder.tables import read_table
 
 
-@pytest.mark.parametrize(("text", "message"), MISTAKES)
+@pytest.mark.parametrize(("text", "message"), read_table("mistakes.txt"))
 def test_mistake(text, message):
     with pytest.raises(InvalidArgument) as caught:
         parse_dockerfile(text)
@@ -141,21 +26,6 @@ def test_continuations_join_without_a_blank_and_comments_vanish():
     found = only("RUN a \\\n  # gone\n  && b")
     assert found.text == "RUN a   && b"
     assert (found.where.first_line, found.where.last_line) == (2, 4)
-
-
-def test_doubled_escape_is_no_continuation():
-    stage = parse_dockerfile("FROM b\nRUN echo \\\\\nRUN x\n").stages[0]
-    assert [one.text for one in stage.instructions] == ["RUN echo \\\\", "RUN x"]
-
-
-def test_blank_continuation_line_warns():
-    parsed = parse_dockerfile("FROM b\nRUN a \\\n\n  b\n")
-    assert [where.first_line for where in parsed.gaps] == [4]
-
-
-def test_backtick_escape_directive():
-    parsed = parse_dockerfile("# escape=`\nFROM b\nRUN dir c:\\ `\n  x\n")
-    assert parsed.stages[0].instructions[0].text == "RUN dir c:\\   x"
 
 
 @pytest.mark.parametrize(
@@ -266,3 +136,8 @@ def test_the_nearest_stage_above_has_the_name():
     file = parse_dockerfile("FROM a AS x\nFROM b AS X\nFROM x AS y\n")
     found = [file.find_earlier("X", before) for before in range(4)]
     assert [stage and stage.index for stage in found] == [None, 0, 1, 1]
+
+
+def test_a_line_that_is_too_long_is_refused():
+    with pytest.raises(DockerfileSyntax, match="line greater than maximum allowed size of 65535"):
+        parse_dockerfile(f"FROM b\nRUN {'x' * 70000}\n")

@@ -167,6 +167,7 @@ def test_proxies_are_there_undeclared_and_count_when_declared(name):
     assert "p" not in history(silent)
     declared = stage(f"FROM x\nARG {name}\nRUN a\n", given=given)
     assert declared.chain[-1].op.program.env[name] == "p"
+    assert declared.chain[-1].op.program.unkeyed_env == {}
     assert history(declared).startswith(f"|1 {name}=p ")
 
 

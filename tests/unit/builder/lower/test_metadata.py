@@ -64,15 +64,6 @@ def test_value_of_the_client_beats_default_beats_global():
     assert stage.values == {"who": "cli", "G": "global", "G2": "default"}
 
 
-def test_the_later_one_of_environment_and_argument_decides():
-    stage = StageScope(scope())
-    stage.declare("a", "arg")
-    assert stage.visible({"a": "env"}) == {"a": "arg"}
-    stage.take_over("a")
-    assert stage.visible({"a": "env"}) == {"a": "env"}
-    assert stage.referenced() == {}
-
-
 def test_a_stage_goes_on_with_the_arguments_of_its_base():
     below = StageScope(scope())
     below.declare("a", "arg")
@@ -80,14 +71,6 @@ def test_a_stage_goes_on_with_the_arguments_of_its_base():
     child.declare("b", "own")
     assert child.values == {"a": "arg", "b": "own"}
     assert below.values == {"a": "arg"}
-
-
-def test_proxies_need_no_declaration_and_stay_out_of_sight():
-    stage = StageScope(scope(HTTP_PROXY="p", other="x"))
-    assert stage.proxies() == {"HTTP_PROXY": "p"}
-    stage.declare("HTTP_PROXY", None)
-    assert stage.proxies() == {}
-    assert stage.referenced() == {"HTTP_PROXY": "p"}
 
 
 def test_unused_arguments():

@@ -84,18 +84,14 @@ def test_a_stage_that_is_held_back_never_waits_for_its_turn_and_keeps_its_newest
     assert 60 < len(kept) < 130
 
 
-def test_a_reader_that_has_stalled_holds_no_program_up(monkeypatch):
+async def test_a_reader_that_has_stalled_holds_no_program_up(monkeypatch):
     monkeypatch.setattr(backpressure, "PATIENCE_S", 0)
-
-    async def main():
-        messages = Messages(quiet=False)
-        for _ in range(300):
-            messages(progress.Output(b"x" * 65536))
-            await messages.ready()
-        messages.end()
-        return texts([one async for one in messages.items()])
-
-    *kept, notice = asyncio.run(main())
+    messages = Messages(quiet=False)
+    for _ in range(300):
+        messages(progress.Output(b"x" * 65536))
+        await messages.ready()
+    messages.end()
+    *kept, notice = texts([one async for one in messages.items()])
     assert (len(kept), notice) == (4, "[some output was left out]\n")
 
 

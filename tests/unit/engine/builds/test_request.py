@@ -119,7 +119,7 @@ def test_quiet_build_tells_all_when_it_fails():
     assert len(collect(failing, quiet=True)) == 2
 
 
-def test_reader_that_leaves_cancels_the_build():
+async def test_reader_that_leaves_cancels_the_build():
     cancelled = []
 
     async def work(messages):
@@ -130,12 +130,9 @@ def test_reader_that_leaves_cancels_the_build():
             cancelled.append(True)
             raise
 
-    async def run():
-        stream = read_build(work, quiet=False)
-        await anext(stream)
-        await stream.aclose()
-
-    asyncio.run(run())
+    stream = read_build(work, quiet=False)
+    await anext(stream)
+    await stream.aclose()
     assert cancelled
 
 

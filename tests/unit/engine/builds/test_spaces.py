@@ -1,9 +1,7 @@
 """What the builds of a cache space of their own get of the engine they share."""
 
 import asyncio
-import io
 import json
-import tarfile
 
 import pytest
 
@@ -12,6 +10,7 @@ from sampan.engine.builds.request import parse_build_query
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import fields
 from sampan.lib.workers import Workers
+from tarballs import member, packed
 
 
 def make_builds(kind=Builds, **parts):
@@ -41,14 +40,9 @@ class Caches:
 @pytest.mark.parametrize(("space", "told"), [("", ": ['mine']"), ("alice", "alice: []")])
 def test_what_images_say_of_their_steps_counts_in_no_space(tmp_path, space, told):
     """An image's config may hold anything, also names of layers that aren't its own."""
-    context = io.BytesIO()
-    with tarfile.open(fileobj=context, mode="w") as archive:
-        entry = tarfile.TarInfo("Dockerfile")
-        entry.size = len(b"FROM scratch\nENV a=b\n")
-        archive.addfile(entry, io.BytesIO(b"FROM scratch\nENV a=b\n"))
 
     async def body():
-        yield context.getvalue()
+        yield packed(member("Dockerfile", b"FROM scratch\nENV a=b\n"))
 
     async def main():
         builds = make_builds(Asked, caches=Caches(), workers=Workers(), scratch=tmp_path)

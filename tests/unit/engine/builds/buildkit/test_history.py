@@ -1,7 +1,5 @@
 """Records of builds that have been."""
 
-import asyncio
-
 import pytest
 
 from sampan.engine.builds.buildkit import history as module
@@ -35,59 +33,46 @@ async def listed(history, **how):
     return [(one.type, one.record.Ref) async for one in history.listen(**how)]
 
 
-def test_a_build_and_its_log_are_found_again(history):
-    async def main():
-        await build(history, "a", error=Status(Code.UNKNOWN, "broken"))
-        [event] = [one async for one in history.listen(reference="a")]
-        record = event.record
-        steps = (record.numTotalSteps, record.numCompletedSteps, record.numCachedSteps)
-        assert steps == (2, 1, 1)
-        assert record.error.message == "broken"
-        assert await history.updates("a") == UPDATES
-        assert history.blob(record.logs.digest).stat().st_size == record.logs.size
-        assert history.blob("../../x") is None
-
-    asyncio.run(main())
+async def test_a_build_and_its_log_are_found_again(history):
+    await build(history, "a", error=Status(Code.UNKNOWN, "broken"))
+    [event] = [one async for one in history.listen(reference="a")]
+    record = event.record
+    steps = (record.numTotalSteps, record.numCompletedSteps, record.numCachedSteps)
+    assert steps == (2, 1, 1)
+    assert record.error.message == "broken"
+    assert await history.updates("a") == UPDATES
+    assert history.blob(record.logs.digest).stat().st_size == record.logs.size
+    assert history.blob("../../x") is None
 
 
-def test_running_builds_come_first(history):
-    async def main():
-        await build(history, "old")
-        await build(history, "new")
-        history.begin(HistoryRecord(Ref="running"))
-        complete = HistoryEventType.COMPLETE
-        running = (HistoryEventType.STARTED, "running")
-        assert await listed(history) == [running, (complete, "new"), (complete, "old")]
-        assert await listed(history, limit=1) == [running, (complete, "new")]
-        assert await listed(history, active=True) == [running]
-
-    asyncio.run(main())
+async def test_running_builds_come_first(history):
+    await build(history, "old")
+    await build(history, "new")
+    history.begin(HistoryRecord(Ref="running"))
+    complete = HistoryEventType.COMPLETE
+    running = (HistoryEventType.STARTED, "running")
+    assert await listed(history) == [running, (complete, "new"), (complete, "old")]
+    assert await listed(history, limit=1) == [running, (complete, "new")]
+    assert await listed(history, active=True) == [running]
 
 
-def test_old_records_go_unless_they_are_pinned(history, monkeypatch):
+async def test_old_records_go_unless_they_are_pinned(history, monkeypatch):
     monkeypatch.setattr(module, "KEPT", 2)
-
-    async def main():
-        await build(history, "pinned")
-        await history.pin("pinned", pinned=True)
-        for name in ("a", "b", "c"):
-            await build(history, name)
-        assert [name for _, name in await listed(history)] == ["c", "b", "pinned"]
+    await build(history, "pinned")
+    await history.pin("pinned", pinned=True)
+    for name in ("a", "b", "c"):
+        await build(history, name)
+    assert [name for _, name in await listed(history)] == ["c", "b", "pinned"]
+    await history.remove("c")
+    with pytest.raises(NoRecord):
         await history.remove("c")
-        with pytest.raises(NoRecord):
-            await history.remove("c")
-        with pytest.raises(NoRecord):
-            await history.updates("a")
-
-    asyncio.run(main())
+    with pytest.raises(NoRecord):
+        await history.updates("a")
 
 
-def test_a_password_in_the_address_of_a_context_is_not_kept(history):
-    async def main():
-        record = HistoryRecord(Ref="a", FrontendAttrs={"context": "https://ann:pw@host/x.git"})
-        history.begin(record)
-        await history.end(Ended(record=record, updates=[]))
-        [event] = [one async for one in history.listen()]
-        assert event.record.FrontendAttrs == {"context": "https://xxxxx:xxxxx@host/x.git"}
-
-    asyncio.run(main())
+async def test_a_password_in_the_address_of_a_context_is_not_kept(history):
+    record = HistoryRecord(Ref="a", FrontendAttrs={"context": "https://ann:pw@host/x.git"})
+    history.begin(record)
+    await history.end(Ended(record=record, updates=[]))
+    [event] = [one async for one in history.listen()]
+    assert event.record.FrontendAttrs == {"context": "https://xxxxx:xxxxx@host/x.git"}

@@ -1,7 +1,6 @@
 """A client's policy about sources: what is asked, and what comes of the answers."""
 
 import asyncio
-from contextlib import asynccontextmanager
 
 import pytest
 
@@ -22,44 +21,11 @@ from sampan.wire.buildkit.policy import (
     PolicyReply,
     PolicyRequest,
 )
-from sampan.wire.buildkit.protobuf import decode, encode
+from sampan.wire.buildkit.protobuf import decode
+from unit.engine.builds.buildkit.fakes import Client
 
 ALLOW = PolicyReply(PolicyDecision(PolicyAction.ALLOW))
 APP = parse_reference("registry.test/app:1")
-
-
-class Client:
-    """Gives its answers in order, the last one for ever."""
-
-    def __init__(self, *answers):
-        self.answers = list(answers)
-        self.asked = []
-
-    def supports(self, method):
-        return method == CHECK
-
-    @asynccontextmanager
-    async def call(self, method, metadata=()):
-        assert method == CHECK
-        yield self
-
-    async def send(self, message):
-        self.asked.append(decode(PolicyRequest, message))
-        answer = self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
-        self.reply = [encode(answer), None]
-
-    async def finish(self):
-        return
-
-    async def receive(self):
-        return self.reply.pop(0)
-
-
-def policy_of(client):
-    async def get():
-        return client
-
-    return SessionPolicy(get)
 
 
 async def learn_image():
@@ -71,47 +37,50 @@ async def learn_text():
 
 
 def check_image(client):
-    return asyncio.run(policy_of(client).check_image(APP, None, learn_image))
+    return asyncio.run(SessionPolicy(client.get).check_image(APP, None, learn_image))
 
 
 def test_what_is_allowed_is_taken_as_it_is():
-    client = Client(ALLOW)
+    client = Client(CHECK, ALLOW)
     assert check_image(client) == APP
-    assert client.asked[0].Source.Source.identifier == "docker-image://registry.test/app:1"
-    assert client.asked[0].Source.Image is None
+    assert (
+        decode(PolicyRequest, client.asked[0]).Source.Source.identifier
+        == "docker-image://registry.test/app:1"
+    )
+    assert decode(PolicyRequest, client.asked[0]).Source.Image is None
 
 
 def test_a_policy_learns_what_it_asks_for():
-    client = Client(PolicyReply(request=MetaWish(Image=ImageWish())), ALLOW)
+    client = Client(CHECK, PolicyReply(request=MetaWish(Image=ImageWish())), ALLOW)
     check_image(client)
-    assert client.asked[1].Source.Image.Digest == "sha256:abc"
+    assert decode(PolicyRequest, client.asked[1]).Source.Image.Digest == "sha256:abc"
 
 
 def test_a_policy_may_pin_an_image():
     pinned = f"registry.test/app:1@sha256:{'a' * 64}"
     decision = PolicyDecision(PolicyAction.CONVERT, update=SourceOp(f"docker-image://{pinned}"))
-    assert str(check_image(Client(PolicyReply(decision)))) == pinned
+    assert str(check_image(Client(CHECK, PolicyReply(decision)))) == pinned
 
 
 def test_a_refusal_has_its_reasons():
     reply = PolicyReply(PolicyDecision(PolicyAction.DENY, [DenyMessage("not ours")]))
     with pytest.raises(SourceDenied, match=r"app:1\" not allowed by policy: action DENY: not ours"):
-        check_image(Client(reply))
+        check_image(Client(CHECK, reply))
     with pytest.raises(SourceDenied):
-        check_image(Client(PolicyReply()))
+        check_image(Client(CHECK, PolicyReply()))
 
 
 def test_repositories_and_files_are_named_as_buildkit_names_them():
-    client = Client(PolicyReply(request=MetaWish(Git=GitWish())), ALLOW)
+    client = Client(CHECK, PolicyReply(request=MetaWish(Git=GitWish())), ALLOW)
     url = GitUrl("https://git.test/app.git", ref="main", subdir="web")
-    asyncio.run(policy_of(client).check_repository(url, learn_text))
-    source = client.asked[1].Source
+    asyncio.run(SessionPolicy(client.get).check_repository(url, learn_text))
+    source = decode(PolicyRequest, client.asked[1]).Source
     assert source.Source.identifier == "git://git.test/app.git#main:web"
     assert source.Source.attrs == {"git.fullurl": "https://git.test/app.git"}
     assert source.Git.Checksum == "0123"
-    client = Client(PolicyReply(request=MetaWish(HTTP=HttpWish())), ALLOW)
-    asyncio.run(policy_of(client).check_file("http://web.test/x", learn_text))
-    assert client.asked[1].Source.HTTP.Checksum == "0123"
+    client = Client(CHECK, PolicyReply(request=MetaWish(HTTP=HttpWish())), ALLOW)
+    asyncio.run(SessionPolicy(client.get).check_file("http://web.test/x", learn_text))
+    assert decode(PolicyRequest, client.asked[1]).Source.HTTP.Checksum == "0123"
 
 
 @pytest.mark.parametrize(
@@ -121,4 +90,4 @@ def test_repositories_and_files_are_named_as_buildkit_names_them():
 )
 def test_what_cant_be_told_ends_the_build(wish):
     with pytest.raises(PolicyWantsMore, match=r"registry\.test/app:1"):
-        check_image(Client(PolicyReply(request=wish)))
+        check_image(Client(CHECK, PolicyReply(request=wish)))

@@ -12,7 +12,7 @@ from sampan.rpc.calls import CallFailed
 from sampan.wire.buildkit.control import SolveRequest
 
 
-def test_sources_that_are_being_fetched_go_away_with_the_build(tmp_path):
+async def test_sources_that_are_being_fetched_go_away_with_the_build(tmp_path):
     held, begun = [], asyncio.Event()
 
     async def fetch(build):
@@ -21,18 +21,15 @@ def test_sources_that_are_being_fetched_go_away_with_the_build(tmp_path):
         begun.set()
         await asyncio.Event().wait()
 
-    async def main():
-        bridge = Bridge(jobs=None, posted=None, worker=None, make_methods=None)
-        solves = Solves(bridge=bridge, exporter=None, history=BuildHistory(tmp_path, Workers()))
-        solving = asyncio.create_task(solves.solve(SolveRequest(Ref="a")))
-        build = await bridge.running.get("a")
-        fetching = asyncio.create_task(build.within(fetch, build))
-        await begun.wait()
-        solving.cancel()
-        await asyncio.wait([solving])
-        for late in (fetching, build.within(fetch, build)):
-            with pytest.raises(CallFailed, match="the build has ended"):
-                await late
-        assert held == []
-
-    asyncio.run(main())
+    bridge = Bridge(jobs=None, posted=None, worker=None, make_methods=None)
+    solves = Solves(bridge=bridge, exporter=None, history=BuildHistory(tmp_path, Workers()))
+    solving = asyncio.create_task(solves.solve(SolveRequest(Ref="a")))
+    build = await bridge.running.get("a")
+    fetching = asyncio.create_task(build.within(fetch, build))
+    await begun.wait()
+    solving.cancel()
+    await asyncio.wait([solving])
+    for late in (fetching, build.within(fetch, build)):
+        with pytest.raises(CallFailed, match="the build has ended"):
+            await late
+    assert held == []

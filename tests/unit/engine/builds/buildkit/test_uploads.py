@@ -9,16 +9,13 @@ async def body(data):
     yield data
 
 
-def test_an_upload_that_no_build_took_is_forgotten(tmp_path):
-    async def main():
-        posted = PostedUploads()
-        left = asyncio.create_task(posted.offer("b", body(b"old")))
-        await asyncio.sleep(0)
-        left.cancel()
-        await asyncio.wait([left])
-        again = asyncio.create_task(posted.offer("b", body(b"new")))
-        await posted.take(f"{POSTED_URL}b", tmp_path / "context")
-        await again
-
-    asyncio.run(main())
+async def test_an_upload_that_no_build_took_is_forgotten(tmp_path):
+    posted = PostedUploads()
+    left = asyncio.create_task(posted.offer("b", body(b"old")))
+    await asyncio.sleep(0)
+    left.cancel()
+    await asyncio.wait([left])
+    again = asyncio.create_task(posted.offer("b", body(b"new")))
+    await posted.take(f"{POSTED_URL}b", tmp_path / "context")
+    await again
     assert (tmp_path / "context").read_bytes() == b"new"

@@ -1,0 +1,1 @@
+from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
