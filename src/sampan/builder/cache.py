@@ -24,10 +24,9 @@ from typing import Protocol
 import msgspec
 
 from sampan.builder.cache_keys import Key, Step
-from sampan.builder.graph import Result
 from sampan.builder.misses import Before, reasons, remembered
 from sampan.builder.progress import Reason
-from sampan.builder.results import State
+from sampan.builder.results import Result, State
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass

@@ -17,9 +17,8 @@ import msgspec
 from sampan.builder.cache import Cache, Made
 from sampan.builder.cache_document import BadCacheDocument, CacheDocument, ExportedStep
 from sampan.builder.cache_keys import Key, Step
-from sampan.builder.graph import Result
 from sampan.builder.progress import Reason
-from sampan.builder.results import State
+from sampan.builder.results import Result, State
 from sampan.errors import SampanError
 from sampan.lib.dataclass import KW_ONLY, dataclass
 from sampan.lib.workers import Workers

@@ -11,8 +11,8 @@ from contextlib import AbstractContextManager
 
 from sampan.builder.cache import Cache, Made
 from sampan.builder.cache_keys import Key, Step
-from sampan.builder.graph import Result
 from sampan.builder.progress import Reason
+from sampan.builder.results import Result
 from sampan.lib.dataclass import replace
 from sampan.store.image_records import LocalLayer
 

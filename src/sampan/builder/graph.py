@@ -14,15 +14,9 @@ from typing import Protocol, runtime_checkable
 from sampan.builder.cache_keys import Key
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.progress import Emit, StepStarted
+from sampan.builder.results import Result
 from sampan.lib.dataclass import dataclass
 from sampan.store.image_records import LocalLayer
-
-
-class Result(Protocol):
-    """What a vertex made. Results with equal identities are interchangeable."""
-
-    @property
-    def identity(self) -> str: ...
 
 
 class Op(Protocol):

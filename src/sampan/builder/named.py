@@ -7,10 +7,9 @@ either case, or as the image name that it is (`alpine` is `docker.io/library/alp
 from collections.abc import Mapping, Sequence
 
 from sampan.builder.cache_keys import Key
-from sampan.builder.graph import Result
 from sampan.builder.ops.source import Context
 from sampan.builder.progress import Emit
-from sampan.builder.results import State
+from sampan.builder.results import Result, State
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.oci.reference import parse_reference

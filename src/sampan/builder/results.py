@@ -1,11 +1,19 @@
 """The two things that vertices make: an image (a state to build on) and a tree of files."""
 
-from sampan.builder.graph import Result
+from typing import Protocol
+
 from sampan.builder.trees import Tree
 from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import ChainId
 from sampan.oci.image_config import ImageRunConfig
 from sampan.store.image_records import Image
+
+
+class Result(Protocol):
+    """What a vertex made. Results with equal identities are interchangeable."""
+
+    @property
+    def identity(self) -> str: ...
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,8 +17,9 @@ from contextlib import suppress
 from sampan.builder import progress
 from sampan.builder.cache import Cache, Made
 from sampan.builder.cache_keys import Key, Step
-from sampan.builder.graph import LayerOp, Op, Result, Vertex
+from sampan.builder.graph import LayerOp, Op, Vertex
 from sampan.builder.progress import BuildEmit, Changed, Emit, Reason
+from sampan.builder.results import Result
 from sampan.errors import NotFound, SampanError
 from sampan.lib.tasks import TaskGroup
 

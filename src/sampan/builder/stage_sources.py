@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from sampan.builder.build_spec import BuildSpec
 from sampan.builder.cache_keys import Key
 from sampan.builder.dockerfile.stages import Stage
-from sampan.builder.graph import Result, Vertex
+from sampan.builder.graph import Vertex
 from sampan.builder.lower.scope import GlobalScope
 from sampan.builder.named import (
     FilesAsBase,
@@ -28,7 +28,7 @@ from sampan.builder.ops.source import (
     ScratchSource,
 )
 from sampan.builder.progress import Emit
-from sampan.builder.results import State
+from sampan.builder.results import Result, State
 from sampan.errors import InvalidArgument
 from sampan.oci.platform import Platform, parse_platform
 

@@ -28,9 +28,8 @@ from sampan.builder.cache_mounts import CacheMounts, CacheWish
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
 from sampan.builder.executor import StepMount
 from sampan.builder.given_secrets import Lent
-from sampan.builder.graph import Result
 from sampan.builder.placing import lay_out
-from sampan.builder.results import Files, State, state_of
+from sampan.builder.results import Files, Result, State, state_of
 from sampan.builder.trees import Tree, resolve
 from sampan.builder.workspace import Workspace, Workspaces
 from sampan.errors import InvalidArgument, NotFound

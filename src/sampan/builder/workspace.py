@@ -26,9 +26,8 @@ from pathlib import Path
 
 from sampan.builder.directory import DirectoryTree
 from sampan.builder.exporters import NewLayer, next_chain
-from sampan.builder.graph import Result
 from sampan.builder.newfolders import NewFolders
-from sampan.builder.results import Files, State, state_of
+from sampan.builder.results import Files, Result, State, state_of
 from sampan.builder.trees import Tree
 from sampan.lib.cleanup import shielded
 from sampan.lib.dataclass import dataclass, field, replace

@@ -14,13 +14,12 @@ from sampan.builder.cache_keys import Key, cache_key
 from sampan.builder.directory import DirectoryTree
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.exporters import StepRecord
-from sampan.builder.graph import Result
 from sampan.builder.modes import parse_mode
 from sampan.builder.ops.tools import Parts
 from sampan.builder.owner import resolve_owner
 from sampan.builder.placing import Placement, place
 from sampan.builder.progress import Emit
-from sampan.builder.results import Files, State, state_of
+from sampan.builder.results import Files, Result, State, state_of
 from sampan.builder.selection import Selected, content_hash, match_paths, select
 from sampan.builder.trees import Tree, resolve
 from sampan.errors import InvalidArgument, Unsupported

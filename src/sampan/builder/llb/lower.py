@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 
 from sampan.builder.cache_keys import Key
 from sampan.builder.exporters import StepRecord
-from sampan.builder.graph import Op, Result, StepLabel, Vertex
+from sampan.builder.graph import Op, StepLabel, Vertex
 from sampan.builder.llb.actions import ActionLowering
 from sampan.builder.llb.errors import BadDefinition
 from sampan.builder.llb.files import Action, LlbFileOp
@@ -24,7 +24,7 @@ from sampan.builder.ops.exec import ExecOp as RunOp
 from sampan.builder.ops.source import BaseImages, Context, ContextSource, ImageSource, ScratchSource
 from sampan.builder.ops.tools import Parts
 from sampan.builder.progress import Emit
-from sampan.builder.results import State
+from sampan.builder.results import Result, State
 from sampan.errors import Unsupported
 from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import sha256_of

@@ -18,14 +18,13 @@ from sampan.builder.cache_keys import Key, cache_key
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount, Sharing
 from sampan.builder.entitlements import check_step
 from sampan.builder.executor import OwnSettings
-from sampan.builder.graph import Result
 from sampan.builder.llb.errors import BadDefinition
 from sampan.builder.lower.stage import DEFAULT_PATH
 from sampan.builder.ops.exec import ROOT, Program
 from sampan.builder.ops.exec import ExecOp as RunOp
 from sampan.builder.ops.tools import Parts
 from sampan.builder.progress import Emit
-from sampan.builder.results import State
+from sampan.builder.results import Result, State
 from sampan.builder.step_mounts import PlannedMount
 from sampan.lib.dataclass import dataclass, field
 from sampan.wire.buildkit.llb import ExecMeta, ExecMount, ExecOp, LentOptions, MountType

@@ -15,11 +15,10 @@ from collections.abc import Sequence
 
 from sampan.builder.cache_keys import Key, cache_key
 from sampan.builder.exporters import OwnedLayer, StepRecord, layers_of
-from sampan.builder.graph import Result
 from sampan.builder.llb.difference import Difference, hides_folders
 from sampan.builder.ops.tools import Parts
 from sampan.builder.progress import Emit
-from sampan.builder.results import State, state_of
+from sampan.builder.results import Result, State, state_of
 from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import ChainId, chain_ids
 from sampan.oci.image_config import History

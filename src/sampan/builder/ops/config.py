@@ -7,10 +7,9 @@ import msgspec
 from sampan.builder import progress
 from sampan.builder.cache_keys import Key, cache_key
 from sampan.builder.exporters import StepRecord
-from sampan.builder.graph import Result
 from sampan.builder.ops.tools import Parts
 from sampan.builder.progress import Emit
-from sampan.builder.results import state_of
+from sampan.builder.results import Result, state_of
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import random_id
 

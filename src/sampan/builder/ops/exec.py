@@ -16,10 +16,9 @@ from sampan.builder.cache_keys import Key, cache_key
 from sampan.builder.dockerfile.run_mounts import MountKind
 from sampan.builder.executor import ExecStep, OwnSettings, StepMount
 from sampan.builder.exporters import StepRecord
-from sampan.builder.graph import Result
 from sampan.builder.ops.tools import Parts
 from sampan.builder.progress import Emit
-from sampan.builder.results import Files, State, state_of
+from sampan.builder.results import Files, Result, State, state_of
 from sampan.builder.selection import Selected, content_hash
 from sampan.builder.step_mounts import PlannedMount, ReadyMounts, find_source
 from sampan.builder.trees import Tree

@@ -14,13 +14,12 @@ from sampan.builder.cache_keys import Key, cache_key
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.exporters import StepRecord
 from sampan.builder.fetched import Fetched, Wanted
-from sampan.builder.graph import Result
 from sampan.builder.modes import ModeChange
 from sampan.builder.newfolders import NewFolders
 from sampan.builder.ops.tools import Parts
 from sampan.builder.placing import Placement, place
 from sampan.builder.progress import Emit
-from sampan.builder.results import Files, state_of
+from sampan.builder.results import Files, Result, state_of
 from sampan.builder.selection import (
     Selected,
     content_hash,

@@ -4,9 +4,8 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from sampan.builder.cache_keys import Key
-from sampan.builder.graph import Result
 from sampan.builder.progress import Emit
-from sampan.builder.results import Files, State
+from sampan.builder.results import Files, Result, State
 from sampan.builder.trees import Tree
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.dataclass import KW_ONLY, dataclass

@@ -8,11 +8,10 @@ import msgspec
 from sampan.builder import progress
 from sampan.builder.cache_keys import Key, cache_key
 from sampan.builder.exporters import StepRecord
-from sampan.builder.graph import Result
 from sampan.builder.ops.tools import Parts
 from sampan.builder.owner import resolve_owner
 from sampan.builder.progress import Emit
-from sampan.builder.results import state_of
+from sampan.builder.results import Result, state_of
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import random_id

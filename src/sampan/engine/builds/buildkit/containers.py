@@ -17,11 +17,10 @@ from typing import Any
 from sampan.builder.entitlements import check_step
 from sampan.builder.executor import ExecStep, OwnSettings
 from sampan.builder.given_secrets import Lent
-from sampan.builder.graph import Result
 from sampan.builder.llb.programs import find_root, network_of, plan_mount, target_of
 from sampan.builder.ops.exec import make_mount_points
 from sampan.builder.ops.tools import Parts
-from sampan.builder.results import State, state_of
+from sampan.builder.results import Result, State, state_of
 from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.left_steps import LeftSteps
 from sampan.engine.builds.buildkit.made_container import MadeContainer, Slot
