@@ -17,8 +17,8 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.builder.context import Blob, ContextTree
-from sampan.builder.context_copies import ContextCopy, Copied
+from sampan.builder.context import ContextTree, SpooledFile
+from sampan.builder.context_copies import ContextCopy, CopiedFile
 from sampan.errors import InvalidArgument
 from sampan.lib.tarstream import Entry, Kind
 from sampan.store.members import strict_parts
@@ -45,8 +45,8 @@ class _Incoming:
         self.digest = hashlib.sha256()
 
 
-class Arrivals:
-    """Close it, unless `tree` took the spool over."""
+class IncomingContext:
+    """Collects the files of one transfer. Close it, unless `tree` has taken the spool over."""
 
     def __init__(self, scratch: Path, copy: ContextCopy | None = None) -> None:
         self._copy = copy
@@ -56,9 +56,9 @@ class Arrivals:
             self._spool = copy.descriptor
         self._known = {} if copy is None else copy.files
         self._end = 0
-        self.found: dict[bytes, Copied | None] = {}  # None: not to be relied on another time
+        self.found: dict[bytes, CopiedFile | None] = {}  # None: not to be relied on another time
         self._entries: dict[str, Entry] = {}
-        self._blobs: dict[str, Blob] = {}
+        self._blobs: dict[str, SpooledFile] = {}
         self._incoming: dict[int, _Incoming] = {}
         self._count = 0
 
@@ -67,7 +67,9 @@ class Arrivals:
             os.close(self._spool)
 
     def recall(self, said: bytes) -> bool:
-        """Whether the file was announced in these words before; nothing else is needed then."""
+        """Take a file from the last copy if it was announced as `said` before; return whether it
+        was.
+        """
         known = self._known.get(said)
         if known is None:
             return False
@@ -82,7 +84,10 @@ class Arrivals:
         return True
 
     def announce(self, entry: Entry, said: bytes = b"") -> int | None:
-        """Counted from 0 over all entries. Raises InvalidArgument for names that can't be."""
+        """Add an entry; for a regular file return the index under which its content comes.
+
+        Indexes count all entries from 0. Raises InvalidArgument for names that leave the context.
+        """
         index = self._count
         self._count += 1
         parts = strict_parts(entry.name)
@@ -98,7 +103,7 @@ class Arrivals:
             entry = msgspec.structs.replace(entry, kind=Kind.HARD_LINK, link=target)
         entry = self._entries[path] = msgspec.structs.replace(entry, name=path, uid=0, gid=0)
         if entry.kind is not Kind.REGULAR:
-            self.found[said] = Copied(entry)
+            self.found[said] = CopiedFile(entry)
             return None
         self.found[said] = None
         self._incoming[index] = _Incoming(
@@ -107,7 +112,7 @@ class Arrivals:
         return index
 
     def data(self, index: int, chunk: bytes) -> int:
-        """Returns the number of bytes of this file so far. Raises UnknownFile."""
+        """Append to a file's content, and return its size so far. Raises UnknownFile."""
         file = self._incoming.get(index)
         if file is None:
             raise UnknownFile(index)
@@ -121,6 +126,7 @@ class Arrivals:
         return file.size_bytes
 
     def end(self, index: int) -> None:
+        """Finish a file whose content has come completely."""
         file = self._incoming.pop(index, None)
         if file is None:
             raise UnknownFile(index)
@@ -128,15 +134,15 @@ class Arrivals:
             whole = os.pread(self._spool, file.room, file.offset) + file.excess
             file.offset = self._place(len(whole))
             _write(self._spool, whole, file.offset)
-        blob = self._blobs[file.path] = Blob(file.offset, file.digest.hexdigest())
+        blob = self._blobs[file.path] = SpooledFile(file.offset, file.digest.hexdigest())
         entry = self._entries[file.path]
         if file.size_bytes == entry.size_bytes:
-            self.found[file.said] = Copied(entry, blob)
+            self.found[file.said] = CopiedFile(entry, blob)
         else:
             self._entries[file.path] = msgspec.structs.replace(entry, size_bytes=file.size_bytes)
 
     def tree(self) -> ContextTree:
-        """When all contents are here."""
+        """Return the context, once all contents have come."""
         for path, entry in self._entries.items():
             if entry.kind is Kind.HARD_LINK:
                 target = self._entries[entry.link]
@@ -146,7 +152,7 @@ class Arrivals:
         return ContextTree(self._spool, self._entries, self._blobs, owned=self._copy is None)
 
     def _place(self, size_bytes: int) -> int:
-        """Room in the spool, which builds of the same directory may share."""
+        """Reserve room in the spool, which builds of one directory may share; return its offset."""
         if self._copy is not None:
             return self._copy.place(size_bytes)
         offset, self._end = self._end, self._end + size_bytes

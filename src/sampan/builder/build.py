@@ -13,19 +13,19 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
-from sampan.builder.build_spec import BuildSpec, epoch_of
-from sampan.builder.cache import Cache, Made
-from sampan.builder.cache_document import inlined, on_the_way_to
+from sampan.builder.build_spec import BuildSpec, parse_epoch_ns
+from sampan.builder.cache import SolvedStep, StepCache
+from sampan.builder.cache_document import embed_steps, select_final_steps
 from sampan.builder.cache_mounts import CacheMounts
-from sampan.builder.cache_space import space_of
+from sampan.builder.cache_space import get_cache_space
 from sampan.builder.executor import StepExecutor
 from sampan.builder.exporters import ImageExporter, reconfigure
 from sampan.builder.fetched import Downloader
 from sampan.builder.lower.stage import HOSTNAME_ARGUMENT
-from sampan.builder.ops.source import BaseImages, Context
-from sampan.builder.ops.tools import Parts
+from sampan.builder.ops.source import BaseImages, BuildContext
+from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import BuildEmit
-from sampan.builder.results import State
+from sampan.builder.results import ImageState
 from sampan.builder.solver import Solver
 from sampan.builder.squash import Squasher
 from sampan.builder.stage_builds import StageBuilds
@@ -46,14 +46,14 @@ INLINE_ARGUMENT = "BUILDKIT_INLINE_CACHE"
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Builder:
-    """The builder of one daemon; `build` may run many times at once."""
+    """Builds images from Dockerfiles, with one client's base images and view of the cache."""
 
     images: ImageStore
     content: ContentStore
     snapshots: Snapshotter
     unpacker: Unpacker
     leases: Leases
-    cache: Cache
+    cache: StepCache
     base_images: BaseImages
     executor: StepExecutor
     cache_mounts: CacheMounts
@@ -62,15 +62,18 @@ class Builder:
     async def build(
         self,
         spec: BuildSpec,
-        context: Context,
+        context: BuildContext,
         *,
         downloader: Downloader,
         scratch: Path,
         emit: BuildEmit,
-        steps: list[Made] | None = None,
-    ) -> State:
-        """The image of the target stage. `scratch` is an empty directory of this build's own;
-        `steps` gets all steps that a cache may be made of."""
+        steps: list[SolvedStep] | None = None,
+    ) -> ImageState:
+        """Build the target stage, and return its image.
+
+        `scratch` is an empty directory for this build. All steps that a cache can hold are appended
+        to `steps`.
+        """
         target = spec.dockerfile.up_to(spec.target)
         async with self.opened(spec, downloader=downloader, scratch=scratch) as (parts, solver):
             builds = StageBuilds(
@@ -89,14 +92,14 @@ class Builder:
                 squasher = Squasher(parts.workspaces, self.images)
                 return await squasher.squash(built.state, onto=built.base)
             if spec.inline_cache or spec.build_args.get(INLINE_ARGUMENT) in {"1", "true"}:
-                return await self.workers.run(self._with_inline, built.state, solver.steps)
+                return await self.workers.run(self._add_inline_cache, built.state, solver.steps)
             return built.state
 
     @asynccontextmanager
     async def opened(
         self, spec: BuildSpec, *, downloader: Downloader, scratch: Path
-    ) -> AsyncIterator[tuple[Parts, Solver]]:
-        """What the steps of one build have in common. Whatever was made is in the cache after."""
+    ) -> AsyncIterator[tuple[StepTools, Solver]]:
+        """Yield the tools and the solver of one build; record its steps in the cache at the end."""
         async with AsyncExitStack() as stack:
             lease = stack.enter_context(self.leases.hold())
             stack.enter_context(self.cache.running())
@@ -108,10 +111,10 @@ class Builder:
                 lease=lease,
                 workers=self.workers,
                 scratch=scratch,
-                epoch_ns=epoch_of(spec.build_args),
+                epoch_ns=parse_epoch_ns(spec.build_args),
                 keep=spec.keep,
             )
-            parts = Parts(
+            parts = StepTools(
                 session=session,
                 workspaces=workspaces,
                 exporter=ImageExporter(self.images),
@@ -120,7 +123,7 @@ class Builder:
                 platform=spec.platform or host_platform(),
                 network_mode=spec.host.NetworkMode,
                 hostname=spec.build_args.get(HOSTNAME_ARGUMENT) or spec.hostname,
-                step_mounts=self._step_mounts(spec, workspaces),
+                step_mounts=self._make_step_mounts(spec, workspaces),
                 entitlements=spec.entitlements,
             )
             solver = Solver(self.cache, use_cache=spec.use_cache)
@@ -129,14 +132,14 @@ class Builder:
             finally:
                 await shielded(solver.save, what="build cache")
 
-    def _step_mounts(self, spec: BuildSpec, workspaces: Workspaces) -> StepMounts:
-        namespace = space_of(spec.build_args)
+    def _make_step_mounts(self, spec: BuildSpec, workspaces: Workspaces) -> StepMounts:
+        namespace = get_cache_space(spec.build_args)
         return StepMounts(workspaces, self.cache_mounts, namespace=namespace, lent=spec.lent)
 
-    def _with_inline(self, state: State, steps: Sequence[Made]) -> State:
-        """Another image: the same, with its own steps in its config."""
+    def _add_inline_cache(self, state: ImageState, steps: Sequence[SolvedStep]) -> ImageState:
+        """Store a copy of the image with its own steps in its config, and return it."""
         image = state.image
         if image is None:
             return state
-        config = inlined(image, on_the_way_to([state], steps), self.content.read)
+        config = embed_steps(image, select_final_steps([state], steps), self.content.read)
         return reconfigure(self.images, image, config)

@@ -60,8 +60,8 @@ class BadEpoch(InvalidArgument):
         super().__init__(f"invalid {EPOCH_ARGUMENT}: {text}")
 
 
-def epoch_of(build_args: Mapping[str, str | None]) -> int | None:
-    """In nanoseconds; None when the build is to have real times. Raises BadEpoch."""
+def parse_epoch_ns(build_args: Mapping[str, str | None]) -> int | None:
+    """Return SOURCE_DATE_EPOCH of the build arguments, or None if it isn't set. Raises BadEpoch."""
     text = build_args.get(EPOCH_ARGUMENT)
     if not text:
         return None

@@ -1,4 +1,4 @@
-"""The build cache: what steps made, by the key of what they were made of.
+"""The build cache: the images that steps made, by the key of their inputs.
 
     documents of kind "buildcache"
         <key>           Entry: the image that came out, when, how often it was used, its inputs
@@ -23,10 +23,10 @@ from typing import Protocol
 
 import msgspec
 
-from sampan.builder.cache_keys import Key, Step
-from sampan.builder.misses import Before, reasons, remembered
+from sampan.builder.cache_keys import CacheKey, StepPlace
+from sampan.builder.misses import StepInputs, list_reasons, remember_inputs
 from sampan.builder.progress import Reason
-from sampan.builder.results import Result, State
+from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
@@ -39,42 +39,42 @@ from sampan.store.metadata import Documents
 _AT, _APART, _RESULT = "at:", "apart:", "result:"
 
 
-class Entry(msgspec.Struct, frozen=True, kw_only=True):
-    """One finished step. `image` is what it made."""
+class CachedStep(msgspec.Struct, frozen=True, kw_only=True):
+    """One finished step; `image` is its result."""
 
     image: Digest
     created_ns: int
     used_ns: int
     uses: int = 0
-    before: Before
+    before: StepInputs
 
 
 @dataclass(frozen=True, slots=True)
-class Made:
-    """A step that was done in this build."""
+class SolvedStep:
+    """A step of this build with its result."""
 
-    key: Key
-    step: Step
-    result: Result
+    key: CacheKey
+    step: StepPlace
+    result: VertexResult
 
 
-class Cache(Protocol):
+class StepCache(Protocol):
     """Results by content-addressed key. May forget anything at any time."""
 
-    async def find(self, key: Key, step: Step) -> Result | None: ...
+    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None: ...
 
     async def find_layer(self, apart: str) -> LocalLayer | None:
-        """The layer of a step with this `Key.apart`, whatever state that one continued."""
+        """Return the layer of a step with this `CacheKey.apart`, whatever its base image was."""
         ...
 
-    async def why(self, key: Key, step: Step) -> tuple[Reason, ...]:
-        """What makes this step another than it was the last time; never empty."""
+    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
+        """Return the ways in which the step differs from its last build; at least one."""
         ...
 
-    async def record(self, made: Sequence[Made]) -> None: ...
+    async def record(self, made: Sequence[SolvedStep]) -> None: ...
 
     def running(self) -> AbstractContextManager[None]:
-        """Around a build: what it uses meanwhile stays."""
+        """Mark a build as running: the entries that it uses meanwhile aren't pruned."""
         ...
 
 
@@ -94,7 +94,6 @@ class BuildCache:
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Around a build."""
         token = object()
         with self._lock:
             self._running[id(token)] = gotime.now_ns()
@@ -104,29 +103,29 @@ class BuildCache:
             with self._lock:
                 del self._running[id(token)]
 
-    async def find(self, key: Key, step: Step) -> Result | None:
+    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
         return await self._workers.run(self._find, key, step)
 
     async def find_layer(
         self, apart: str, among: frozenset[str] | None = None
     ) -> LocalLayer | None:
-        """See Cache; `among` are the images that it may come from."""
+        """See Cache; the layer must come from one of the images `among`, if given."""
         return await self._workers.run(self._find_layer, apart, among)
 
-    async def why(self, key: Key, step: Step) -> tuple[Reason, ...]:
+    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
         return await self._workers.run(self._why, key, step)
 
-    async def record(self, made: Sequence[Made]) -> None:
+    async def record(self, made: Sequence[SolvedStep]) -> None:
         await self._workers.run(self._record, made)
 
     async def keep_result(self, image: Digest) -> None:
-        """A build has ended with this image."""
+        """Note that a build has ended with this image, which is the user's from now on."""
         await self._workers.run(self._keep_result, image)
 
     # --- its owners: all blocking -----------------------------------------------------------
 
-    def entries(self) -> dict[str, Entry]:
-        """By key; some images may be gone."""
+    def entries(self) -> dict[str, CachedStep]:
+        """Return all entries by key; some of their images may be gone."""
         self._write_uses()
         return {
             key: entry
@@ -135,17 +134,20 @@ class BuildCache:
         }
 
     def results(self) -> frozenset[str]:
-        """Images that builds ended with."""
+        """Return the ids of the images that builds ended with."""
         found = self._documents.identifiers(_RESULT)
         return frozenset(key.removeprefix(_RESULT) for key in found)
 
-    def in_use(self, entry: Entry) -> bool:
+    def in_use(self, entry: CachedStep) -> bool:
+        """Return whether the entry was used since the oldest running build began."""
         with self._lock:
             return any(entry.used_ns >= begun_ns for begun_ns in self._running.values())
 
-    def forget_unused(self, key: str, then: Callable[[Entry], None]) -> bool:
-        """Remove one entry, unless a build has just used it. `then` may remove its image: no build
-        meets the entry between the two."""
+    def forget_unused(self, key: str, then: Callable[[CachedStep], None]) -> bool:
+        """Remove an entry unless a build has just used it; return whether it was removed.
+
+        `then` may remove its image: no build finds the entry in between.
+        """
         with self._lock:
             entry = self.entry(key)
             if entry is None or key in self._used or self.in_use(entry):
@@ -154,14 +156,14 @@ class BuildCache:
             then(entry)
             return True
 
-    def entry(self, key: str) -> Entry | None:
+    def entry(self, key: str) -> CachedStep | None:
         try:
             return _decode(self._documents.get(key))
         except NotFound:
             return None
 
     def forget(self, keys: Iterable[str]) -> None:
-        """Remove entries, with what remembers them."""
+        """Remove entries, and their pending counts of uses."""
         gone = set(keys)
         with self._lock:
             for key in gone:
@@ -170,7 +172,9 @@ class BuildCache:
             self._documents.remove(key)
 
     def tidy(self) -> int:
-        """Drop entries whose images are gone, and what only they needed; returns how many."""
+        """Remove the entries whose images are gone, and documents that lead nowhere; count the
+        former.
+        """
         alive = {image.id for image in self._images.list()}
         entries = self.entries()
         dead = {key for key, entry in entries.items() if entry.image not in alive}
@@ -187,25 +191,26 @@ class BuildCache:
 
     # --- in a worker ------------------------------------------------------------------------
 
-    def _find(self, key: Key, step: Step) -> State | None:
-        state = self._used_state(key.digest)
+    def _find(self, key: CacheKey, step: StepPlace) -> ImageState | None:
+        state = self._use_entry(key.digest)
         if state is not None and step.text:
             self._note_places(key, step)
         return state
 
     def _find_layer(self, apart: str, among: frozenset[str] | None) -> LocalLayer | None:
-        state = self._used_state(self._place(f"{_APART}{apart}"))
+        state = self._use_entry(self._get_place(f"{_APART}{apart}"))
         if state is None or state.image is None:
             return None
         return top_layer(state.image) if among is None or state.identity in among else None
 
-    def _used_state(self, digest: str) -> State | None:
+    def _use_entry(self, digest: str) -> ImageState | None:
+        """Return an entry's image and count the use; drop the entry if its image is gone."""
         with self._lock:
             entry = self.entry(digest)
             if entry is None:
                 return None
             try:
-                state = State(self._images.get(entry.image))
+                state = ImageState(self._images.get(entry.image))
             except NotFound:
                 self.forget([digest])
                 return None
@@ -213,15 +218,16 @@ class BuildCache:
             self._used[digest] = (gotime.now_ns(), count + 1)
         return state
 
-    def _note_places(self, key: Key, step: Step) -> None:
-        """Seldom another than the last time: then it is written with the next record."""
+    def _note_places(self, key: CacheKey, step: StepPlace) -> None:
+        """Note the key that the step's places have now; it is written with the next record."""
         for place in step.places():
             name = f"{_AT}{place}"
-            if self._place(name) != key.digest:
+            if self._get_place(name) != key.digest:
                 with self._lock:
                     self._places[name] = key.digest.encode()
 
-    def _place(self, name: str) -> str:
+    def _get_place(self, name: str) -> str:
+        """Return the key that is stored under a place's name, or ""."""
         with self._lock:
             waiting = self._places.get(name)
         if waiting is not None:
@@ -231,27 +237,27 @@ class BuildCache:
         except NotFound:
             return ""
 
-    def _why(self, key: Key, step: Step) -> tuple[Reason, ...]:
+    def _why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
         before = None
         for place in step.places():
-            last = self._place(f"{_AT}{place}")
+            last = self._get_place(f"{_AT}{place}")
             entry = self.entry(last) if last else None
             if entry is not None:
                 before = entry.before
                 break
-        return reasons(before, remembered(key, step))
+        return list_reasons(before, remember_inputs(key, step))
 
-    def _record(self, made: Sequence[Made]) -> None:
+    def _record(self, made: Sequence[SolvedStep]) -> None:
         now_ns = gotime.now_ns()
         bodies: dict[str, bytes] = {}
         for one in made:
-            if not isinstance(one.result, State) or one.result.image is None:
+            if not isinstance(one.result, ImageState) or one.result.image is None:
                 continue
-            entry = Entry(
+            entry = CachedStep(
                 image=one.result.image.id,
                 created_ns=now_ns,
                 used_ns=now_ns,
-                before=remembered(one.key, one.step),
+                before=remember_inputs(one.key, one.step),
             )
             bodies[one.key.digest] = msgspec.json.encode(entry)
             if one.key.apart:
@@ -270,6 +276,7 @@ class BuildCache:
             self._documents.put(name, b"")
 
     def _write_uses(self, also: Mapping[str, bytes] | None = None) -> None:
+        """Write the pending uses and places, and the documents `also`, in one transaction."""
         with self._lock:
             used, self._used = self._used, {}
             places, self._places = self._places, {}
@@ -284,10 +291,10 @@ class BuildCache:
             self._documents.put_many(bodies)
 
 
-def _decode(body: bytes) -> Entry | None:
-    """None for what an older version wrote."""
+def _decode(body: bytes) -> CachedStep | None:
+    """Decode an entry; return None for one that an older version wrote."""
     try:
-        return msgspec.json.decode(body, type=Entry)
+        return msgspec.json.decode(body, type=CachedStep)
     except msgspec.MsgspecError:
         return None
 
@@ -305,28 +312,28 @@ class CacheFrom:
     workers: Workers
     _known: frozenset[str] | None = None
 
-    async def find(self, key: Key, step: Step) -> Result | None:
+    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
         found = await self.cache.find(key, step)
-        return found if found is not None and found.identity in await self._allowed() else None
+        return found if found is not None and found.identity in await self._get_allowed() else None
 
     async def find_layer(self, apart: str) -> LocalLayer | None:
-        return await self.cache.find_layer(apart, await self._allowed())
+        return await self.cache.find_layer(apart, await self._get_allowed())
 
-    async def why(self, key: Key, step: Step) -> tuple[Reason, ...]:
+    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
         return await self.cache.why(key, step)
 
-    async def record(self, made: Sequence[Made]) -> None:
+    async def record(self, made: Sequence[SolvedStep]) -> None:
         await self.cache.record(made)
 
     def running(self) -> AbstractContextManager[None]:
         return self.cache.running()
 
-    async def _allowed(self) -> frozenset[str]:
+    async def _get_allowed(self) -> frozenset[str]:
         if self._known is None:
-            self._known = await self.workers.run(self._chains)
+            self._known = await self.workers.run(self._list_ancestors)
         return self._known
 
-    def _chains(self) -> frozenset[str]:
+    def _list_ancestors(self) -> frozenset[str]:
         found: set[str] = set()
         for name in self.names:
             try:

@@ -17,8 +17,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
-from sampan.builder.cache import Made
-from sampan.builder.results import State
+from sampan.builder.cache import SolvedStep
+from sampan.builder.results import ImageState
 from sampan.errors import InvalidArgument
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
@@ -55,27 +55,32 @@ class CacheDocument(msgspec.Struct, frozen=True, kw_only=True):
     steps: tuple[ExportedStep, ...] = ()
 
 
-def layers_of(steps: Iterable[Made]) -> list[LocalLayer]:
-    """What the steps made, each layer once."""
+def list_new_layers(steps: Iterable[SolvedStep]) -> list[LocalLayer]:
+    """Return the layers that the steps made, each once."""
     found: dict[Digest, LocalLayer] = {}
     for step in steps:
-        layer = _own_layer(step)
+        layer = _find_own_layer(step)
         if layer is not None:
             found.setdefault(layer.diff_id, layer)
     return list(found.values())
 
 
-def document_of(
-    steps: Iterable[Made], layers: Mapping[Digest, Descriptor], read: Callable[[Digest], bytes]
+def make_cache_document(
+    steps: Iterable[SolvedStep],
+    layers: Mapping[Digest, Descriptor],
+    read: Callable[[Digest], bytes],
 ) -> CacheDocument:
-    """`layers` are blobs by diff id, as they are where the document goes; steps whose layer isn't
-    among them stay out. `read` gives the bytes of a config."""
+    """Return the document of the steps, without those whose layer isn't in `layers`.
+
+    `layers` are the blobs at the document's destination, by diff id; `read` returns a config's
+    bytes.
+    """
     blobs = dict.fromkeys(layers.values())
     numbers = {blob: number for number, blob in enumerate(blobs)}
     found: dict[str, ExportedStep] = {}
     for step in steps:
-        image = step.result.image if isinstance(step.result, State) else None
-        layer = _own_layer(step)
+        image = step.result.image if isinstance(step.result, ImageState) else None
+        layer = _find_own_layer(step)
         if image is None or (layer is not None and layer.diff_id not in layers):
             continue
         found[step.key.digest] = ExportedStep(
@@ -88,20 +93,22 @@ def document_of(
     return CacheDocument(layers=tuple(blobs), steps=tuple(found.values()))
 
 
-def _own_layer(step: Made) -> LocalLayer | None:
-    image = step.result.image if isinstance(step.result, State) else None
+def _find_own_layer(step: SolvedStep) -> LocalLayer | None:
+    image = step.result.image if isinstance(step.result, ImageState) else None
     return None if image is None else top_layer(image)
 
 
-def on_the_way_to(results: Sequence[State], steps: Sequence[Made]) -> list[Made]:
-    """The steps of the results alone (mode=min): without other stages."""
+def select_final_steps(
+    results: Sequence[ImageState], steps: Sequence[SolvedStep]
+) -> list[SolvedStep]:
+    """Return the steps that the results are built on, without other stages (mode=min)."""
     by_image = {step.result.identity: step for step in steps}
-    found: dict[str, Made] = {}
+    found: dict[str, SolvedStep] = {}
     for result in results:
         image = result.image
         step = by_image.get(result.identity)
         if step is None and image is not None and image.parent is not None:
-            step = by_image.get(image.parent)  # the same with a cache inside, see `inlined`
+            step = by_image.get(image.parent)  # the same with a cache inside, see `embed_steps`
         while step is not None and step.result.identity not in found:
             found[step.result.identity] = step
             step = by_image.get(step.key.parts.base)
@@ -113,7 +120,7 @@ def encode(document: CacheDocument) -> bytes:
 
 
 def decode(data: bytes) -> CacheDocument:
-    """Raises BadCacheDocument."""
+    """Decode and check a cache document. Raises BadCacheDocument."""
     try:
         document = msgspec.json.decode(data, type=CacheDocument)
     except (msgspec.MsgspecError, RecursionError) as error:
@@ -126,19 +133,23 @@ def decode(data: bytes) -> CacheDocument:
     return document
 
 
-def inlined(image: Image, steps: Iterable[Made], read: Callable[[Digest], bytes]) -> bytes:
-    """The image's config with its own steps inside. Its layers may be compressed on their way to a
-    registry, so that they are known by their number only."""
+def embed_steps(
+    image: Image, steps: Iterable[SolvedStep], read: Callable[[Digest], bytes]
+) -> bytes:
+    """Return the image's config with its own steps inside.
+
+    Layers are known by their number only, since a push may compress them.
+    """
     layers = dict(zip(image.spec.rootfs.diff_ids, image.layers, strict=True))
-    document = document_of(steps, layers, read)
+    document = make_cache_document(steps, layers, read)
     packed = zlib.compress(encode(document), 9)
     config = msgspec.json.decode(read(image.id))
     config[INLINE_KEY] = base64.b64encode(packed).decode()
     return msgspec.json.encode(config, order="deterministic")
 
 
-def inline_document(config: bytes, layers: tuple[Descriptor, ...]) -> CacheDocument | None:
-    """What an image's config has inside; `layers` are the image's blobs. None: nothing.
+def extract_inline_cache(config: bytes, layers: tuple[Descriptor, ...]) -> CacheDocument | None:
+    """Return the cache inside an image's config, or None; `layers` are the image's blobs.
 
     Raises BadCacheDocument.
     """

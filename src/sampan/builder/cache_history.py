@@ -22,9 +22,9 @@ import msgspec
 
 from sampan.builder.cache_document import CacheDocument, ExportedStep
 from sampan.builder.cache_import import LayerBlobs
-from sampan.builder.cache_keys import Key
+from sampan.builder.cache_keys import CacheKey
 from sampan.builder.exporters import StepRecord, compose_spec
-from sampan.builder.results import State
+from sampan.builder.results import ImageState
 from sampan.lib import gotime
 from sampan.lib.dataclass import replace
 from sampan.oci import image_config
@@ -39,8 +39,7 @@ _PORT = re.compile(r"([\d-]+)(?:/(\w+))?")  # of `80` as of `map[80/tcp:{}]`
 
 
 class ImageHistory:
-    """See cache_import.Source. `get` finds images of the store; that of the history needn't be
-    there."""
+    """An image's history as a cache (cache_import.Source). `get` finds images in the store."""
 
     def __init__(
         self,
@@ -54,11 +53,11 @@ class ImageHistory:
         self.document = CacheDocument(layers=layers)
         self.blobs = blobs
 
-    def find(self, key: Key) -> ExportedStep | None:
-        """Blocks on the disk."""
+    def find(self, key: CacheKey) -> ExportedStep | None:
+        """Return the step if the history continues its base image with it. Blocks."""
         if key.record is None:
             return None
-        state = State(self._get(Digest(key.parts.base)) if key.parts.base else None)
+        state = ImageState(self._get(Digest(key.parts.base)) if key.parts.base else None)
         below = state.image.spec if state.image is not None else ImageSpec()
         entry = find_next(self._spec, below, key.record)
         if entry is None:
@@ -70,20 +69,22 @@ class ImageHistory:
         return ExportedStep(key=key.digest, base=key.parts.base, config=config, layer=number)
 
     def find_apart(self, apart: str) -> ExportedStep | None:
-        """History doesn't tell a linked layer from another."""
+        """Return None: a history doesn't say which layers fit on other bases."""
         return None
 
 
 def find_next(image: ImageSpec, below: ImageSpec, record: StepRecord) -> History | None:
-    """The entry by which `image` continues `below` with this step. Pure."""
+    """Return the history entry by which `image` continues `below` with this step. Pure."""
     count, layers = len(below.history), below.rootfs.diff_ids
-    if list(map(_told, image.history[:count])) != list(map(_told, below.history)):
+    if list(map(_normalise_entry, image.history[:count])) != list(
+        map(_normalise_entry, below.history)
+    ):
         return None
     if image.rootfs.diff_ids[: len(layers)] != layers:
         return None
     entry = next(iter(image.history[count:]), None)
     said = History(created_by=" ".join(record.command))
-    if entry is None or _words(entry) != _words(said) or not entry.created:
+    if entry is None or _normalise_command(entry) != _normalise_command(said) or not entry.created:
         return None
     if not entry.empty_layer and len(image.rootfs.diff_ids) <= len(layers):
         return None
@@ -91,13 +92,14 @@ def find_next(image: ImageSpec, below: ImageSpec, record: StepRecord) -> History
     return entry if wanted in {None, gotime.parse_ns(entry.created)} else None
 
 
-def _told(entry: History) -> History:
-    """The entry in words that don't depend on who built it."""
+def _normalise_entry(entry: History) -> History:
+    """Return the entry in words that don't depend on who built it."""
     comment = "" if entry.comment == _BUILDKIT else entry.comment
-    return msgspec.structs.replace(entry, created_by=_words(entry), comment=comment)
+    return msgspec.structs.replace(entry, created_by=_normalise_command(entry), comment=comment)
 
 
-def _words(entry: History) -> str:
+def _normalise_command(entry: History) -> str:
+    """Return an entry's command in one form for both builders."""
     if entry.comment == _BUILDKIT:
         text = entry.created_by.removesuffix(" # buildkit")
     else:

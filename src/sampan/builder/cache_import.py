@@ -14,11 +14,11 @@ from typing import Protocol
 
 import msgspec
 
-from sampan.builder.cache import Cache, Made
+from sampan.builder.cache import SolvedStep, StepCache
 from sampan.builder.cache_document import BadCacheDocument, CacheDocument, ExportedStep
-from sampan.builder.cache_keys import Key, Step
+from sampan.builder.cache_keys import CacheKey, StepPlace
 from sampan.builder.progress import Reason
-from sampan.builder.results import Result, State
+from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import SampanError
 from sampan.lib.dataclass import KW_ONLY, dataclass
 from sampan.lib.workers import Workers
@@ -35,17 +35,17 @@ log = logging.getLogger(__name__)
 
 
 class LayerBlobs(Protocol):
-    """Where an imported step's layers come from."""
+    """The origin of an imported step's layers."""
 
     async def fetch(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
-        """All of them are in the content store then, under `lease`; perhaps as other blobs."""
+        """Bring the layers into the content store, under `lease`; return their blobs as stored."""
         ...
 
 
-class Source(Protocol):
-    """Steps that somebody else made."""
+class ImportedCache(Protocol):
+    """Steps that another builder made."""
 
     @property
     def document(self) -> CacheDocument: ...
@@ -53,21 +53,21 @@ class Source(Protocol):
     @property
     def blobs(self) -> LayerBlobs: ...
 
-    def find(self, key: Key) -> ExportedStep | None:
-        """May block on the disk."""
+    def find(self, key: CacheKey) -> ExportedStep | None:
+        """Return the step with this key, or None. May block."""
         ...
 
     def find_apart(self, apart: str) -> ExportedStep | None: ...
 
 
 @dataclass(frozen=True, slots=True)
-class Imported:
-    """One document, and where its layers are."""
+class DocumentCache:
+    """One cache document, and the origin of its layers."""
 
     document: CacheDocument
     blobs: LayerBlobs
 
-    def find(self, key: Key) -> ExportedStep | None:
+    def find(self, key: CacheKey) -> ExportedStep | None:
         return next((step for step in self.document.steps if step.key == key.digest), None)
 
     def find_apart(self, apart: str) -> ExportedStep | None:
@@ -76,17 +76,17 @@ class Imported:
 
 @dataclass(slots=True, eq=False, repr=False)
 class CacheWithImports:
-    """See cache.Cache: `cache`, and behind it what was imported."""
+    """See cache.Cache. Looks into `cache` first, then into `imports`."""
 
-    cache: Cache
-    imports: Sequence[Source]
+    cache: StepCache
+    imports: Sequence[ImportedCache]
     _: KW_ONLY
     images: ImageStore
     unpacker: Unpacker
     leases: Leases
     workers: Workers
 
-    async def find(self, key: Key, step: Step) -> Result | None:
+    async def find(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
         found = await self.cache.find(key, step)
         if found is not None:
             return found
@@ -99,7 +99,7 @@ class CacheWithImports:
             except SampanError as error:
                 log.warning("an imported build step is not used: %s", error)
                 continue
-            await self.cache.record([Made(key, step, state)])
+            await self.cache.record([SolvedStep(key, step, state)])
             return state
         return None
 
@@ -117,18 +117,18 @@ class CacheWithImports:
                 log.warning("an imported layer is not used: %s", error)
         return None
 
-    async def why(self, key: Key, step: Step) -> tuple[Reason, ...]:
+    async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:
         return await self.cache.why(key, step)
 
-    async def record(self, made: Sequence[Made]) -> None:
+    async def record(self, made: Sequence[SolvedStep]) -> None:
         await self.cache.record(made)
 
     def running(self) -> AbstractContextManager[None]:
         return self.cache.running()
 
-    async def _take(self, source: Source, step: ExportedStep, key: Key) -> State:
-        """Raises what is wrong with it, or with where it comes from."""
-        base = await self.workers.run(self._base, step, key)
+    async def _take(self, source: ImportedCache, step: ExportedStep, key: CacheKey) -> ImageState:
+        """Check an imported step, fetch its layer, and store its image. Raises SampanError."""
+        base = await self.workers.run(self._get_base, step, key)
         config = step.config.encode()
         spec = image_config.decode(config)
         layers = list(base.layers) if base is not None else []
@@ -139,9 +139,8 @@ class CacheWithImports:
             here = await source.blobs.fetch(spec, layers, lease)
             return await self.workers.run(self._add, config, spec, here, base, lease)
 
-    async def _take_layer(self, source: Source, config: str, number: int) -> LocalLayer:
-        """The layer alone: the image below may be unknown here. It's younger than the build, so
-        that the build's own lease covers it."""
+    async def _take_layer(self, source: ImportedCache, config: str, number: int) -> LocalLayer:
+        """Fetch a step's layer without its base image; the build's own lease keeps it."""
         blob = source.document.layers[number]
         spec = image_config.decode(config.encode())
         if not spec.rootfs.diff_ids:
@@ -152,7 +151,7 @@ class CacheWithImports:
             (here,) = await source.blobs.fetch(alone, [blob], lease)
         return LocalLayer(rootfs.diff_ids[0], here)
 
-    def _base(self, step: ExportedStep, key: Key) -> Image | None:
+    def _get_base(self, step: ExportedStep, key: CacheKey) -> Image | None:
         if step.base != key.parts.base:
             raise BadCacheDocument("a step continues another image")
         return self.images.get(Digest(step.base)) if step.base else None
@@ -164,7 +163,7 @@ class CacheWithImports:
         layers: Sequence[Descriptor],
         base: Image | None,
         lease: Lease,
-    ) -> State:
+    ) -> ImageState:
         usage = self.unpacker.ensure_unpacked(spec.rootfs.diff_ids, layers, lease=lease)
         image = self.images.add(
             config,
@@ -173,11 +172,11 @@ class CacheWithImports:
             parent=base.id if base is not None else None,
             built_here=True,
         )
-        return State(image)
+        return ImageState(image)
 
 
 def check(spec: ImageSpec, layers: Sequence[Descriptor], base: Image | None) -> None:
-    """Raises BadCacheDocument. Pure."""
+    """Check that an imported step's layers and history continue `base`. Raises BadCacheDocument."""
     diff_ids = spec.rootfs.diff_ids
     below = base.spec.rootfs.diff_ids if base is not None else ()
     if len(layers) != len(diff_ids):

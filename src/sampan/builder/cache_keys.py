@@ -1,4 +1,4 @@
-"""Cache keys: what went into a step, as one digest and, so that a miss can be explained, by name.
+"""Cache keys: a step's inputs as one digest and, to explain a miss, by name.
 
     key = sha256 over kind, base, parts          base: the identity of the state that it continues
     apart = sha256 over kind, layers, parts      COPY: its layer fits on an image with these layers,
@@ -25,7 +25,7 @@ _SHOWN = 120  # characters of a value
 _HASH_DIGITS = 16
 
 
-class Parts(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+class KeyParts(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The named inputs of one step, shortened."""
 
     kind: str
@@ -38,24 +38,26 @@ class Parts(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Key:
-    """Equal digests: the same inputs. `apart` is a key without the state that the step continues,
-    or with no more of it than its layers: equal ones make equal files. Empty where what is made
-    depends on the rest of that state. `record` is what an
-    image's history tells of the step, None if that isn't all that decides."""
+class CacheKey:
+    """Identifies the inputs of a step.
+
+    `digest` covers everything. `apart` leaves out the base image or all but its layers, so that
+    COPY's layer can be reused on another one; it is empty if the step depends on its base. `record`
+    is the step's history entry, None if more than that decides the result.
+    """
 
     digest: str
-    parts: Parts
+    parts: KeyParts
     apart: str = ""
     record: StepRecord | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Step:
-    """Where a vertex stands in its Dockerfile, to find out what it was the last time.
+class StepPlace:
+    """The place of a vertex in its Dockerfile, by which its last build is found.
 
-    `build` tells builds of different things apart as far as that is known; `arguments` are the
-    build arguments that the instruction sees, `base` is the name on its stage's FROM.
+    `build` tells different projects apart; `arguments` are the build arguments that the instruction
+    sees; `base` is the name on its stage's FROM.
     """
 
     build: str = ""
@@ -66,13 +68,15 @@ class Step:
     arguments: Mapping[str, str] = field(default_factory=dict)
 
     def places(self) -> tuple[str, str]:
-        """Two names of this step: by its text (it may have moved), by its number."""
+        """Return two names of this step: by its text, since it may have moved, and by its
+        number.
+        """
         by_text = ["text", self.build, self.stage, self.text]
         by_index = ["index", self.build, self.stage, self.index]
-        return _digest(by_text), _digest(by_index)
+        return _hash_json(by_text), _hash_json(by_index)
 
 
-def cache_key(
+def make_cache_key(
     kind: str,
     base: str,
     *rest: object,
@@ -81,33 +85,33 @@ def cache_key(
     arguments: Mapping[str, str] | None = None,
     environment: Mapping[str, str] | None = None,
     **settings: object,
-) -> Key:
-    """All but `files` decide. Values are plain JSON data; map entries are taken in sorted order."""
+) -> CacheKey:
+    """Return the key of these inputs, which are plain JSON data. `files` only explain a miss."""
     decisive = [kind, base, list(rest), list(sources), arguments or {}, environment or {}, settings]
     named = {f"input {number}": value for number, value in enumerate(rest, 1)} | settings
-    parts = Parts(
+    parts = KeyParts(
         kind=kind,
         base=base,
         sources=tuple(sources),
-        files=_folded(files or {}),
-        arguments=_short(arguments or {}),
-        environment=_short(environment or {}),
-        settings=_short(named),
+        files=_fold_files(files or {}),
+        arguments=_shorten_all(arguments or {}),
+        environment=_shorten_all(environment or {}),
+        settings=_shorten_all(named),
     )
-    return Key(_digest(decisive), parts)
+    return CacheKey(_hash_json(decisive), parts)
 
 
-def _short(values: Mapping[str, object]) -> dict[str, str]:
-    return {name: _shown(value) for name, value in values.items()}
+def _shorten_all(values: Mapping[str, object]) -> dict[str, str]:
+    return {name: _shorten(value) for name, value in values.items()}
 
 
-def _shown(value: object) -> str:
+def _shorten(value: object) -> str:
     text = value if isinstance(value, str) else msgspec.json.encode(value).decode()
-    return text if len(text) <= _SHOWN else f"#{_digest(value)[:_HASH_DIGITS]}"
+    return text if len(text) <= _SHOWN else f"#{_hash_json(value)[:_HASH_DIGITS]}"
 
 
-def _folded(files: Mapping[str, str]) -> dict[str, str]:
-    """Paths to short hashes; of too many, their folders (and these folders' folders)."""
+def _fold_files(files: Mapping[str, str]) -> dict[str, str]:
+    """Return short hashes by path; of too many files, by folder."""
     if len(files) <= KEPT_FILES:
         return {path: digest[:_HASH_DIGITS] for path, digest in files.items()}
     found: dict[str, hashlib._Hash] = {}
@@ -123,6 +127,6 @@ def _folded(files: Mapping[str, str]) -> dict[str, str]:
     return {folder: one.hexdigest()[:_HASH_DIGITS] for folder, one in found.items()}
 
 
-def _digest(value: object) -> str:
+def _hash_json(value: object) -> str:
     encoded = msgspec.json.encode(value, order="deterministic")
     return hashlib.sha256(encoded).hexdigest()

@@ -58,8 +58,9 @@ CacheMountInfos = list[CacheMountInfo]  # the class below has a method named lis
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CacheWish:
-    """Which cache a step wants. `origin` identifies the initial content; owner and mode count when
-    the cache is made."""
+    """The cache that a step asks for. `origin` identifies its initial content; owner and mode count
+    when it is made.
+    """
 
     id: str
     namespace: str = ""
@@ -75,7 +76,7 @@ class CacheWish:
 
 
 class CacheMounts:
-    """`root` is this daemon's own directory, on the disk of its data root."""
+    """The caches below `root`, and the steps that hold them."""
 
     def __init__(self, root: Path, workers: Workers) -> None:
         self._root = root
@@ -85,7 +86,7 @@ class CacheMounts:
         self._changed = asyncio.Condition()
 
     def clean(self) -> None:
-        """At start, blocking: forget what was being filled or removed when a daemon died."""
+        """Remove the caches that a dead daemon was filling or removing. Blocks."""
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
         for path in self._root.iterdir():
             if path.name.startswith((_NEW, _OLD)) or not (path / _RECORD).exists():
@@ -93,21 +94,23 @@ class CacheMounts:
 
     @asynccontextmanager
     async def acquire(self, wish: CacheWish, fill: Fill | None = None) -> AsyncIterator[Path]:
-        """The cache's directory, for as long as a step runs. `fill` gives the initial content of a
-        new one and blocks. Waits for a `locked` cache, and for one that is being removed."""
+        """Hold a cache's directory for a step; wait while it is locked or being removed.
+
+        `fill` writes the initial content of a new cache, and may block.
+        """
         key, number = wish.key, await self._take(wish)
         try:
-            yield await self._workers.run(self._ready, wish, number, fill)
+            yield await self._workers.run(self._ensure_copy, wish, number, fill)
         finally:
             await shielded(lambda: self._give_back(key, number, wish.sharing), what="cache mount")
 
     async def list(self) -> CacheMountInfos:
-        """All caches. Counts their bytes: takes a while."""
+        """Return all caches with their sizes, which takes a while."""
         in_use = frozenset(self._held)
         return await self._workers.run(self._list, in_use)
 
     async def remove(self, keys: Sequence[str]) -> int:
-        """Those that no step holds are removed; returns the bytes that this gave back."""
+        """Remove those of the caches that no step holds, and return the freed bytes."""
         freed = 0
         for key in keys:
             if key in self._held or key in self._removing:
@@ -125,13 +128,13 @@ class CacheMounts:
 
     async def _take(self, wish: CacheWish) -> int:
         async with self._changed:
-            while (number := self._free(wish)) is None:
+            while (number := self._find_free(wish)) is None:
                 await self._changed.wait()
             self._held.setdefault(wish.key, {}).setdefault(number, []).append(wish.sharing)
             return number
 
-    def _free(self, wish: CacheWish) -> int | None:
-        """The copy to use; None: wait."""
+    def _find_free(self, wish: CacheWish) -> int | None:
+        """Return the number of the copy to use, or None if the step has to wait."""
         if wish.key in self._removing:
             return None
         held = self._held.get(wish.key, {})
@@ -158,7 +161,8 @@ class CacheMounts:
 
     # --- on disk ----------------------------------------------------------------------------
 
-    def _ready(self, wish: CacheWish, number: int, fill: Fill | None) -> Path:
+    def _ensure_copy(self, wish: CacheWish, number: int, fill: Fill | None) -> Path:
+        """Return the directory of a cache's copy; make it first if it isn't there."""
         folder = self._root / wish.key
         path = folder / str(number)
         record = folder / _RECORD
@@ -197,7 +201,7 @@ class CacheMounts:
                 used_ns = record_file.stat().st_mtime_ns
             except (OSError, msgspec.DecodeError):
                 continue
-            size_bytes = _size_bytes(folder)
+            size_bytes = _measure_bytes(folder)
             found.append(
                 CacheMountInfo(
                     folder.name,
@@ -214,15 +218,15 @@ class CacheMounts:
         folder = self._root / key
         if not _KEY.fullmatch(key) or not folder.is_dir():
             return 0
-        size_bytes = _size_bytes(folder)
+        size_bytes = _measure_bytes(folder)
         old = Path(tempfile.mkdtemp(prefix=_OLD, dir=self._root))
         folder.rename(old / key)
         shutil.rmtree(old, ignore_errors=True)
         return size_bytes
 
 
-def _size_bytes(folder: Path) -> int:
-    """Bytes on disk; what is removed meanwhile doesn't count."""
+def _measure_bytes(folder: Path) -> int:
+    """Return the bytes on disk below a folder, whose files may vanish meanwhile."""
     total = 0
     pending = [os.fspath(folder)]
     while pending:

@@ -4,7 +4,7 @@ Nothing of the archive becomes a path on this machine: member names are keys of 
 lie one after the other in an unnamed file, links are only followed inside the index. While a file
 is spooled its sha256 is taken, so that COPY needs no second look.
 
-A context that isn't a tar but one Dockerfile (`remote` may bring one) is `single_dockerfile`.
+A context that isn't a tar but one Dockerfile (`remote` may bring one) is `make_single_file`.
 """
 
 import hashlib
@@ -46,19 +46,26 @@ class NotAFile(InvalidArgument):
         super().__init__(f"unexpected error reading Dockerfile: read {path}: is a directory")
 
 
-class Blob(msgspec.Struct, frozen=True):
-    """Where a file's content lies in the spool; `digest` is its sha256."""
+class SpooledFile(msgspec.Struct, frozen=True):
+    """The place of a file's content in the spool; `digest` is its sha256."""
 
     offset: int
     digest: str
 
 
 class ContextTree:
-    """See trees.Tree. Close it to free the spool, unless it isn't the tree's own (`owned`); trees
-    made by `without` share it. `known` is what was found out about the files."""
+    """See trees.Tree. Leaving its context frees the spool, if that is `owned`.
+
+    Trees from `without` share the spool. `known` remembers hashes and filtered trees.
+    """
 
     def __init__(
-        self, spool: int, entries: dict[str, Entry], blobs: dict[str, Blob], *, owned: bool = True
+        self,
+        spool: int,
+        entries: dict[str, Entry],
+        blobs: dict[str, SpooledFile],
+        *,
+        owned: bool = True,
     ) -> None:
         self.known: dict[Hashable, Any] = {}  # Any: whoever adds something knows what it is
         self._spool = spool
@@ -96,16 +103,16 @@ class ContextTree:
             at += len(piece)
 
     def inode(self, entry: Entry) -> int | None:
-        """Hard links share a place in the spool; so do empty files with whatever comes next."""
+        """Return the file's place in the spool, which hard links share; None for an empty file."""
         return self._blobs[entry.name].offset if entry.size_bytes else None
 
     def without(self, excluded: Callable[[str], bool]) -> "ContextTree":
-        """The same context as COPY may see it. A folder stays while something in it does."""
+        """Return the context without excluded paths; a folder stays while something in it does."""
         kept = {path: entry for path, entry in self._entries.items() if path and not excluded(path)}
         return ContextTree(self._spool, kept, self._blobs)
 
     def read_text(self, path: str) -> str:
-        """A text file of the context, by a name that the client gave.
+        """Return a text file of the context, by a name that the client gave.
 
         Raises ContextPathForbidden, ContextFileMissing, NotAFile.
         """
@@ -123,6 +130,7 @@ class ContextTree:
         return b"".join(self.data(found.entry)).decode("utf-8", "surrogateescape")
 
     def _place(self, path: str, entry: Entry) -> None:
+        """Add an entry, and the folders above it that are missing."""
         if path in self._entries:
             self._entries[path] = entry
             return
@@ -154,8 +162,8 @@ def read_context(source: Readable, scratch: Path) -> ContextTree:
         raise
 
 
-def directory_context(folder: Path, scratch: Path) -> ContextTree:
-    """The files of a directory of ours; it may go away afterwards."""
+def read_directory(folder: Path, scratch: Path) -> ContextTree:
+    """Copy a directory into a new context; the directory may be removed afterwards."""
     spool = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
     try:
         files, spooling = DirectoryTree(folder), _Spooling(spool)
@@ -166,7 +174,7 @@ def directory_context(folder: Path, scratch: Path) -> ContextTree:
                 for piece in files.data(entry):
                     digest.update(piece)
                     spooling.append(piece)
-                blobs[entry.name] = Blob(offset, digest.hexdigest())
+                blobs[entry.name] = SpooledFile(offset, digest.hexdigest())
             entries[entry.name] = msgspec.structs.replace(entry, uid=0, gid=0)
         spooling.flush()
         return ContextTree(spool, entries, blobs)
@@ -175,16 +183,18 @@ def directory_context(folder: Path, scratch: Path) -> ContextTree:
         raise
 
 
-def single_dockerfile(text: bytes, name: str, scratch: Path) -> ContextTree:
-    """A context that holds one file."""
+def make_single_file(text: bytes, name: str, scratch: Path) -> ContextTree:
+    """Return a context that holds one file."""
     spool = os.open(scratch, os.O_RDWR | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
     os.write(spool, text)
     entry = Entry(name=name, size_bytes=len(text))
-    return ContextTree(spool, {name: entry}, {name: Blob(0, hashlib.sha256(text).hexdigest())})
+    return ContextTree(
+        spool, {name: entry}, {name: SpooledFile(0, hashlib.sha256(text).hexdigest())}
+    )
 
 
-def ignore_rules(context: ContextTree, dockerfile: str) -> IgnoreRules:
-    """`<Dockerfile>.dockerignore` wins over `.dockerignore` at the root."""
+def read_ignore_rules(context: ContextTree, dockerfile: str) -> IgnoreRules:
+    """Return the rules of `<Dockerfile>.dockerignore`, or else of `.dockerignore`."""
     for name in (f"{dockerfile}.dockerignore", ".dockerignore"):
         try:
             return IgnoreRules(context.read_text(name))
@@ -216,9 +226,10 @@ class _Spooling:
 
 def _index(
     reader: TarReader, spool: _Spooling, scratch: Path
-) -> tuple[dict[str, Entry], dict[str, Blob]]:
+) -> tuple[dict[str, Entry], dict[str, SpooledFile]]:
+    """Spool the files of a tar; return its entries and the places of their contents, by path."""
     entries: dict[str, Entry] = {}
-    blobs: dict[str, Blob] = {}
+    blobs: dict[str, SpooledFile] = {}
     for entry in reader:
         parts = clean_parts(entry.name)
         if len(parts) > _MAX_DEPTH:
@@ -240,7 +251,7 @@ def _index(
     return entries, blobs
 
 
-def _spool_file(reader: TarReader, entry: Entry, spool: _Spooling, scratch: Path) -> Blob:
+def _spool_file(reader: TarReader, entry: Entry, spool: _Spooling, scratch: Path) -> SpooledFile:
     offset = spool.size_bytes
     digest = hashlib.sha256()
     if entry.sparse is not None:
@@ -251,8 +262,8 @@ def _spool_file(reader: TarReader, entry: Entry, spool: _Spooling, scratch: Path
             while piece := whole.read(CHUNK):
                 digest.update(piece)
                 spool.append(piece)
-        return Blob(offset, digest.hexdigest())
+        return SpooledFile(offset, digest.hexdigest())
     while data := reader.read():
         digest.update(data)
         spool.append(data)
-    return Blob(offset, digest.hexdigest())
+    return SpooledFile(offset, digest.hexdigest())

@@ -25,7 +25,7 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.builder.context import Blob, ContextTree
+from sampan.builder.context import ContextTree, SpooledFile
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.cleanup import shielded
 from sampan.lib.dataclass import dataclass, field
@@ -43,15 +43,15 @@ _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 log = logging.getLogger(__name__)
 
 
-class Copied(msgspec.Struct, frozen=True):
-    """One announced file; `blob` is None for what has no content of its own."""
+class CopiedFile(msgspec.Struct, frozen=True):
+    """One announced file; `blob` is None if it has no content of its own."""
 
     entry: Entry
-    blob: Blob | None = None
+    blob: SpooledFile | None = None
 
 
 class _File(msgspec.Struct, frozen=True, array_like=True):
-    """The same on the disk, with the words of its announcement."""
+    """A copied file as it is stored, with the bytes of its announcement."""
 
     said: bytes
     kind: str
@@ -65,7 +65,7 @@ class _File(msgspec.Struct, frozen=True, array_like=True):
     offset: int
     digest: str
 
-    def copied(self) -> Copied:
+    def copied(self) -> CopiedFile:
         entry = Entry(
             name=self.name,
             kind=Kind[self.kind],
@@ -76,11 +76,11 @@ class _File(msgspec.Struct, frozen=True, array_like=True):
             device=self.device,
             xattrs=self.xattrs,
         )
-        return Copied(entry, Blob(self.offset, self.digest) if self.digest else None)
+        return CopiedFile(entry, SpooledFile(self.offset, self.digest) if self.digest else None)
 
 
-def _stored(said: bytes, copied: Copied) -> _File:
-    entry, blob = copied.entry, copied.blob or Blob(0, "")
+def _encode_file(said: bytes, copied: CopiedFile) -> _File:
+    entry, blob = copied.entry, copied.blob or SpooledFile(0, "")
     return _File(
         said=said,
         kind=entry.kind.name,
@@ -111,33 +111,35 @@ Selections = dict[str, list[bytes]]  # announcements, in order
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class ContextCopy:
-    """`files` by their announcements. `end` is where new contents go. Close it when nothing reads
-    from it any more."""
+    """The copy of one directory: `files` by their announcements, and `end`, where new contents go.
+    Close it when nothing reads from it any more.
+    """
 
     store: "ContextCopies"
     folder: Path
     title: str
     descriptor: int
     end: int = 0
-    files: dict[bytes, Copied] = field(default_factory=dict)
+    files: dict[bytes, CopiedFile] = field(default_factory=dict)
     selections: Selections = field(default_factory=dict)
     trees: dict[str, ContextTree] = field(default_factory=dict)  # by selection
     users: int = 0
     expiry: asyncio.TimerHandle | None = None
 
     def place(self, size_bytes: int) -> int:
+        """Reserve room for a file's content, and return its offset."""
         offset, self.end = self.end, self.end + size_bytes
         return offset
 
-    async def keep(self, selection: str, found: Mapping[bytes, Copied | None]) -> None:
-        """What a build has fetched is the copy now. None: files not to be relied on."""
+    async def keep(self, selection: str, found: Mapping[bytes, CopiedFile | None]) -> None:
+        """Store the files that a build has fetched; those that are None aren't kept."""
         await self.store.keep(self, selection, found)
 
     def close(self) -> None:
         self.store.close(self)
 
-    def take(self, selection: str, found: Mapping[bytes, Copied | None]) -> bool:
-        """All files of a selection as they are now. Returns whether anything is new."""
+    def take(self, selection: str, found: Mapping[bytes, CopiedFile | None]) -> bool:
+        """Replace the files of a selection, in memory; return whether anything changed."""
         said = list(found)
         if self.selections.get(selection) == said:
             return False
@@ -156,8 +158,8 @@ class ContextCopy:
 
 
 @dataclass(frozen=True, slots=True)
-class CopyInfo:
-    """`title` is what the client calls its directory."""
+class ContextCopyInfo:
+    """`title` is the client's name of its directory."""
 
     key: str
     title: str
@@ -167,11 +169,11 @@ class CopyInfo:
     in_use: bool
 
 
-CopyInfos = list[CopyInfo]  # the class below has a method named list
+CopyInfos = list[ContextCopyInfo]  # the class below has a method named list
 
 
 class ContextCopies:
-    """`root` is this daemon's own directory. All methods but `clean` run on the event loop."""
+    """The copies below `root`. All methods but `clean` run on the event loop."""
 
     def __init__(self, root: Path, workers: Workers) -> None:
         self._root = root
@@ -181,14 +183,14 @@ class ContextCopies:
         self._boot = _BOOT_ID.read_text().strip()
 
     def clean(self) -> None:
-        """At start, blocking: forget copies that the disk may not have whole."""
+        """Remove the copies of earlier boots and unreadable ones. Blocks."""
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
         for folder in self._root.iterdir():
             if self._read(folder) is None:
                 shutil.rmtree(folder, ignore_errors=True)
 
     async def open(self, owner: Sequence[str], title: str) -> ContextCopy:
-        """The copy that belongs to `owner`: whatever tells directories of clients apart."""
+        """Open or make the copy of `owner`, the words that identify a client's directory."""
         key = hashlib.sha256(msgspec.json.encode(owner)).hexdigest()
         async with self._opening:
             copy = self._open.get(key)
@@ -212,6 +214,7 @@ class ContextCopies:
         return made[0]
 
     def close(self, copy: ContextCopy) -> None:
+        """Release a copy; it stays in memory for a minute after its last user."""
         copy.users -= 1
         if not copy.users:
             loop = asyncio.get_running_loop()
@@ -222,7 +225,7 @@ class ContextCopies:
         os.close(copy.descriptor)
 
     async def keep(
-        self, copy: ContextCopy, selection: str, found: Mapping[bytes, Copied | None]
+        self, copy: ContextCopy, selection: str, found: Mapping[bytes, CopiedFile | None]
     ) -> None:
         index = copy.folder / _INDEX
         if not copy.take(selection, found):
@@ -239,7 +242,7 @@ class ContextCopies:
         return await self._workers.run(self._list, in_use)
 
     async def remove(self, keys: Sequence[str]) -> int:
-        """Those that no build uses; returns how many."""
+        """Remove those of the copies that no build uses, and return their number."""
         async with self._opening:
             used = {key for key, copy in self._open.items() if copy.users}
             free = [key for key in keys if key not in used and _KEY.fullmatch(key)]
@@ -280,18 +283,18 @@ class ContextCopies:
     def _save(
         self,
         copy: ContextCopy,
-        files: dict[bytes, Copied],
+        files: dict[bytes, CopiedFile],
         selections: Selections,
         *,
         end: int,
     ) -> None:
-        """`end`: up to where the room of other contents is given back."""
+        """Write the index, and free the unused room of the contents up to the offset `end`."""
         places = {one: place for place, one in enumerate(files)}
         index = _Index(
             format=_FORMAT,
             boot=self._boot,
             title=copy.title,
-            files=[_stored(said, one) for said, one in files.items()],
+            files=[_encode_file(said, one) for said, one in files.items()],
             selections={name: [places[one] for one in said] for name, said in selections.items()},
         )
         try:
@@ -307,7 +310,7 @@ class ContextCopies:
             with suppress(OSError):
                 data, used = (folder / _FILES).stat(), (folder / _INDEX).stat()
                 found.append(
-                    CopyInfo(
+                    ContextCopyInfo(
                         key=folder.name,
                         title=index.title if index is not None else "",
                         size_bytes=(data.st_blocks + used.st_blocks) * 512,
@@ -324,7 +327,7 @@ def _touch(path: Path) -> None:
         os.utime(path)
 
 
-def _free(descriptor: int, files: dict[bytes, Copied], end: int) -> None:
+def _free(descriptor: int, files: dict[bytes, CopiedFile], end: int) -> None:
     """Give back the room of contents that no file has any more."""
     used = [(one.blob.offset, one.entry.size_bytes) for one in files.values() if one.blob]
     at = 0

@@ -17,7 +17,7 @@ _COPIED_XATTRS = ("security.capability", "user.")
 
 
 class DirectoryTree:
-    """See trees.Tree. Sockets aren't there."""
+    """See trees.Tree. Sockets are left out."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -37,7 +37,7 @@ class DirectoryTree:
             found,
             kind,
             link=os.readlink(full) if kind is Kind.SYMLINK else "",  # noqa: PTH115 - hot
-            xattrs=_xattrs(full) if kind in {Kind.REGULAR, Kind.DIRECTORY} else {},
+            xattrs=_read_xattrs(full) if kind in {Kind.REGULAR, Kind.DIRECTORY} else {},
         )
 
     def names(self, path: str) -> list[str]:
@@ -63,7 +63,7 @@ class DirectoryTree:
         return (found.st_dev, found.st_ino) if found.st_nlink > 1 else None
 
 
-def _xattrs(path: str) -> dict[str, bytes]:
+def _read_xattrs(path: str) -> dict[str, bytes]:
     try:
         names = os.listxattr(path, follow_symlinks=False)
         return {

@@ -19,7 +19,7 @@ ALLOWED = frozenset({NETWORK_HOST, DEVICE})  # without configuration, as in dock
 
 
 class NotEntitled(InvalidArgument):
-    """The client hasn't granted it."""
+    """An entitlement that the client hasn't granted."""
 
     def __init__(self, entitlement: str) -> None:
         super().__init__(f"{entitlement} is not allowed")
@@ -38,7 +38,7 @@ class UnknownEntitlement(InvalidArgument):
 
 
 def check_grants(granted: Iterable[str], allowed: frozenset[str]) -> None:
-    """What a client grants. Raises UnknownEntitlement, NotGrantable."""
+    """Check that the daemon lets a client grant these. Raises UnknownEntitlement, NotGrantable."""
     for text in granted:
         name, equals, _ = text.partition("=")
         if name not in {NETWORK_HOST, INSECURE, DEVICE} or (equals and name != DEVICE):
@@ -48,7 +48,7 @@ def check_grants(granted: Iterable[str], allowed: frozenset[str]) -> None:
 
 
 def check_step(granted: frozenset[str], *, host_network: bool, insecure: bool) -> None:
-    """What one step wants. Raises NotEntitled."""
+    """Check that the client has granted the rights that a step asks for. Raises NotEntitled."""
     if host_network and NETWORK_HOST not in granted:
         raise NotEntitled(NETWORK_HOST)
     if insecure and INSECURE not in granted:

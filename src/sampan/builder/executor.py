@@ -1,4 +1,4 @@
-"""How RUN steps are executed: a Protocol that the engine implements.
+"""The protocols by which the builder runs programs; the engine implements them.
 
 One session serves one build: what its steps share (the network sandbox) is made by the first step
 that runs and goes away with the session.
@@ -34,7 +34,7 @@ class StepMount:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OwnSettings:
-    """What one step asks for beside the build's settings. `extra_hosts` are "name:address"."""
+    """One step's additions to the build's settings. `extra_hosts` are "name:address"."""
 
     extra_hosts: tuple[str, ...] = ()
     ulimits: tuple[Ulimit, ...] = ()
@@ -68,10 +68,12 @@ class ExecStep:
 
 
 class HeldProgram(Protocol):
-    """One that runs in a held container."""
+    """A program in a held container."""
 
     def output(self) -> AsyncIterator[tuple[bytes, bool]]:
-        """To its end; with each piece, whether it is standard error. To be read once."""
+        """Yield the output to its end, each piece with whether it is standard error. Read it
+        once.
+        """
         ...
 
     async def write(self, data: bytes) -> None: ...
@@ -83,10 +85,9 @@ class HeldProgram(Protocol):
 
 class HeldContainer(Protocol):
     async def start(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
-        """The first program is the container's own: the others end with it.
+        """Start a program; the first is the container's own, and the others end with it.
 
-        `step` is what the container was made of, with what this program wants. Raises LaunchFailed,
-        Conflict when the first one has ended.
+        Raises LaunchFailed, and Conflict if the first program has ended.
         """
         ...
 
@@ -100,8 +101,7 @@ class StepSession(Protocol):
         ...
 
     def hold(self, step: ExecStep) -> AbstractAsyncContextManager[HeldContainer]:
-        """A container for several programs, whose clients talk to them. What still runs at the end
-        is killed."""
+        """Prepare a container for several programs; kill them when the context is left."""
         ...
 
 

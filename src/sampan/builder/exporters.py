@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from sampan.builder.results import State
+from sampan.builder.results import ImageState
 from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass
 from sampan.oci.descriptor import Descriptor
@@ -31,7 +31,7 @@ class NewLayer:
 
 @dataclass(frozen=True, slots=True)
 class OwnedLayer:
-    """A layer of an image, to be used in another; `told` is its entry in the history."""
+    """A layer of an image, to be used in another; `told` is its history entry."""
 
     diff_id: Digest
     blob: Descriptor
@@ -40,8 +40,9 @@ class OwnedLayer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StepRecord:
-    """What is told of a step: `command` is the Cmd of container_config, joined in history.
-    `epoch_ns` stands for the time of day (see epoch.py)."""
+    """The description of a step for its image: `command` becomes the history entry. `epoch_ns`
+    replaces the time of day.
+    """
 
     command: tuple[str, ...]
     config: ImageRunConfig
@@ -50,12 +51,12 @@ class StepRecord:
     epoch_ns: int | None = None
 
 
-def next_chain(state: State, diff_id: Digest) -> ChainId:
-    """The chain id of `state` with one more layer."""
-    return chain_ids([*_diff_ids(state), diff_id])[-1]
+def extend_chain(state: ImageState, diff_id: Digest) -> ChainId:
+    """Return the chain id of `state` with one more layer."""
+    return chain_ids([*_get_diff_ids(state), diff_id])[-1]
 
 
-def _diff_ids(state: State) -> tuple[Digest, ...]:
+def _get_diff_ids(state: ImageState) -> tuple[Digest, ...]:
     return state.image.spec.rootfs.diff_ids if state.image is not None else ()
 
 
@@ -65,8 +66,8 @@ class ImageExporter:
     def __init__(self, images: ImageStore) -> None:
         self._images = images
 
-    def commit(self, state: State, layer: NewLayer | None, record: StepRecord) -> State:
-        """The commit point of a step: its image is there, durably, on return."""
+    def commit(self, state: ImageState, layer: NewLayer | None, record: StepRecord) -> ImageState:
+        """Store the image of a step durably: the step's commit point."""
         parent = state.image
         spec = compose_spec(state, None if layer is None else layer.diff_id, record)
         image = self._images.add(
@@ -80,12 +81,13 @@ class ImageExporter:
             parent=parent.id if parent is not None else None,
             built_here=True,
         )
-        return State(image)
+        return ImageState(image)
 
-    def stack(self, layers: Sequence[OwnedLayer], size_bytes: int, record: StepRecord) -> State:
-        """An image of layers that are unpacked in this order already, and are `size_bytes` in all.
-        Nothing else is taken from where they come from."""
-        spec = compose_spec(State(), None, record)
+    def stack(
+        self, layers: Sequence[OwnedLayer], size_bytes: int, record: StepRecord
+    ) -> ImageState:
+        """Store an image of layers that are unpacked in this order already, and of `size_bytes`."""
+        spec = compose_spec(ImageState(), None, record)
         stacked = msgspec.structs.replace(
             spec,
             rootfs=RootFS(diff_ids=tuple(layer.diff_id for layer in layers)),
@@ -98,11 +100,11 @@ class ImageExporter:
             parent=None,
             built_here=True,
         )
-        return State(image)
+        return ImageState(image)
 
 
-def layers_of(state: State) -> list[OwnedLayer]:
-    """The lowest first. What the history doesn't tell of them is made up."""
+def list_layers(state: ImageState) -> list[OwnedLayer]:
+    """Return an image's layers, the lowest first, with blank entries if its history doesn't fit."""
     image = state.image
     if image is None:
         return []
@@ -113,8 +115,8 @@ def layers_of(state: State) -> list[OwnedLayer]:
     return [OwnedLayer(*one) for one in zip(diff_ids, image.layers, told, strict=True)]
 
 
-def compose_spec(state: State, diff_id: Digest | None, record: StepRecord) -> ImageSpec:
-    """The document of `state` after one more step, with its layer if it made one. Pure."""
+def compose_spec(state: ImageState, diff_id: Digest | None, record: StepRecord) -> ImageSpec:
+    """Return the config of `state` after one more step, with its layer if it made one."""
     parent = state.image.spec if state.image is not None else ImageSpec()
     created_ns = gotime.now_ns() if record.epoch_ns is None else record.epoch_ns
     created = gotime.format_ns(created_ns)
@@ -133,15 +135,17 @@ def compose_spec(state: State, diff_id: Digest | None, record: StepRecord) -> Im
         author=record.author,
         config=record.config,
         container_config={**run_config, "Cmd": list(record.command)},
-        rootfs=RootFS(diff_ids=(*_diff_ids(state), *((diff_id,) if diff_id is not None else ()))),
+        rootfs=RootFS(
+            diff_ids=(*_get_diff_ids(state), *((diff_id,) if diff_id is not None else ()))
+        ),
         history=(*parent.history, entry),
     )
 
 
-def reconfigure(images: ImageStore, image: Image, config: bytes) -> State:
+def reconfigure(images: ImageStore, image: Image, config: bytes) -> ImageState:
     """Store a child of `image` with the same layers and another config document. Blocks."""
     size_bytes = image.size_bytes
     child = images.add(
         config, image.layers, size_bytes=size_bytes, parent=image.id, built_here=True
     )
-    return State(child)
+    return ImageState(child)

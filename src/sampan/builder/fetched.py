@@ -11,7 +11,7 @@ from typing import Protocol
 
 from sampan.builder.directory import DirectoryTree
 from sampan.builder.git_url import GitUrl, parse_git_url
-from sampan.builder.joined import GivenFiles
+from sampan.builder.joined import FlatTree
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tarstream import Entry
@@ -26,7 +26,7 @@ class DownloadFailed(InvalidArgument):
         super().__init__(f"ADD failed: {reason}")
 
 
-class WrongDigest(InvalidArgument):
+class DownloadMismatch(InvalidArgument):
     def __init__(self, url: str, *, expected: str, found: str) -> None:
         shown = hide_credentials(url)
         super().__init__(f"digest mismatch for {shown}: {found}, expected: {expected}")
@@ -47,18 +47,18 @@ class Downloaded:
 
 
 class Downloader(Protocol):
-    """Raises a SampanError saying why not. What comes lives as long as the build."""
+    """Fetches sources that live as long as the build. Failures are SampanErrors."""
 
     async def download(self, url: str) -> Downloaded: ...
 
     async def clone(self, url: GitUrl, *, keep_git_dir: bool, checksum: str) -> Path:
-        """The directory of the repository that `url` means."""
+        """Check out the repository that `url` means, and return its directory."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wanted:
-    """`inline` are names and contents; `sources` are all that the instruction names."""
+class CopySources:
+    """The sources that one instruction names; `inline` are here-documents, by name."""
 
     sources: tuple[str, ...]
     inline: tuple[tuple[str, bytes], ...] = ()
@@ -67,20 +67,24 @@ class Wanted:
     keep_git_dir: bool = False
 
 
-class Fetched:
-    """Call `fetch` once; then `files` and `repositories` are what came, `local` is the rest."""
+class FetchedSources:
+    """After `fetch`, `files` and `repositories` hold the fetched sources, and `local` the
+    others.
+    """
 
-    def __init__(self, wanted: Wanted, downloader: Downloader, workers: Workers) -> None:
+    def __init__(self, wanted: CopySources, downloader: Downloader, workers: Workers) -> None:
         self._wanted = wanted
         self._downloader = downloader
         self._workers = workers
-        self.files = GivenFiles()
+        self.files = FlatTree()
         self.repositories: list[DirectoryTree] = []
         self.downloads: set[str] = set()
         self.local: list[str] = []
 
     async def fetch(self) -> None:
-        """Raises DownloadFailed, WrongDigest, BadChecksum."""
+        """Download and clone all remote sources, once. Raises DownloadFailed, WrongDigest,
+        BadChecksum.
+        """
         wanted = self._wanted
         for name, content in wanted.inline:
             size, now_ns = len(content), time.time_ns()
@@ -103,7 +107,7 @@ class Fetched:
                 await self._download(source)
             else:
                 self.local.append(source)
-        except WrongDigest:
+        except DownloadMismatch:
             raise
         except SampanError as error:
             raise DownloadFailed(error.message) from error
@@ -113,7 +117,7 @@ class Fetched:
         if self._wanted.checksum:
             digest = await self._workers.run(digest_file, found.path)
             if digest != self._wanted.checksum:
-                raise WrongDigest(url, expected=self._wanted.checksum, found=digest)
+                raise DownloadMismatch(url, expected=self._wanted.checksum, found=digest)
         entry = Entry(
             name=found.name, mode=0o600, size_bytes=found.size_bytes, mtime_ns=found.mtime_ns
         )

@@ -50,17 +50,17 @@ class GitUrl:
 
     @property
     def commit(self) -> str:
-        """The commit to fetch, if it's known by its number."""
+        """The commit to fetch, if it is known by its number; else ""."""
         return self.checksum if self.by_commit and self.checksum else self.ref * is_commit(self.ref)
 
 
 def is_commit(ref: str) -> bool:
-    """Tell whether `ref` may be a commit's number, or its beginning."""
+    """Return whether `ref` may be a commit's number, or its beginning."""
     return _HEX.fullmatch(ref) is not None
 
 
 def parse_git_url(text: str) -> GitUrl | None:
-    """None: not a git repository. Raises BadGitUrl."""
+    """Parse the address of a repository; return None if it is none. Raises BadGitUrl."""
     address, _, fragment = text.partition("#")
     if not _is_git(address):
         return None
@@ -77,7 +77,7 @@ def parse_git_url(text: str) -> GitUrl | None:
 
 
 def _apply_query(url: GitUrl, query: str) -> GitUrl:
-    """Raises ValueError for what is unknown, or contradicts itself."""
+    """Return `url` with the query's options. Raises ValueError for unknown or conflicting ones."""
     found: dict[str, str] = {}
     for name, value in parse_qsl(query, keep_blank_values=True):
         if name not in _QUERY:
@@ -111,7 +111,7 @@ def _apply_query(url: GitUrl, query: str) -> GitUrl:
 
 
 def _agree(what: str, values: list[str]) -> str:
-    """The one value that is given. Raises ValueError for several."""
+    """Return the one value that isn't empty, or "". Raises ValueError for several."""
     found = sorted({value for value in values if value})
     if len(found) > 1:
         raise ValueError(f"{what} conflicts: {' and '.join(found)}")
@@ -119,7 +119,7 @@ def _agree(what: str, values: list[str]) -> str:
 
 
 def check_git_url(url: GitUrl) -> GitUrl:
-    """Nothing in it may be taken for an option of git's. Raises BadGitUrl."""
+    """Return `url` if no part of it can be taken for an option of git. Raises BadGitUrl."""
     if url.ref.startswith("-") or any(char.isspace() or ord(char) < 0x20 for char in url.ref):
         raise BadGitUrl(url.remote, "a ref can't look like that")
     if url.remote.startswith("-") or any(ord(char) < 0x20 for char in url.remote + url.subdir):

@@ -1,11 +1,7 @@
-"""What a step may borrow from the build's client: secret values and ssh agents.
+"""The secrets and ssh agents that a step may borrow from the build's client.
 
-A build is given one `Lent`; the default lends nothing, so that steps that require a secret fail and
-others go without. Values are asked for when a step that mounts them really runs, never for a cache
-key: a secret's value is in no key, layer, history or log.
-
-An implementation that talks to the client may keep an agent's socket open until `close`, which the
-build calls once, at its end.
+The default lends nothing, so steps that require a secret fail and others go without. A value is
+asked for when a step that mounts it runs: it is in no key, layer, history or log.
 """
 
 from pathlib import Path
@@ -14,17 +10,16 @@ from typing import Protocol
 from sampan.lib.dataclass import dataclass, field
 
 
-class Secrets(Protocol):
+class BuildSecrets(Protocol):
     async def get(self, id: str) -> bytes | None:  # noqa: A002 - BuildKit's word
-        """The value; None when the client has no such secret."""
+        """Return a secret's value, or None if the client has no such secret."""
         ...
 
 
 class SshAgents(Protocol):
     async def open(self, id: str) -> Path | None:  # noqa: A002 - BuildKit's word
-        """A Unix socket to mount into a step; None when the client forwards no such agent.
-
-        The socket lives at least as long as the build; asking again may give the same.
+        """Return a socket for a step, which lives as long as the build; None without such an
+        agent.
         """
         ...
 
@@ -41,7 +36,7 @@ class NoSshAgents:
 
 @dataclass(frozen=True, slots=True)
 class Lent:
-    """All that the client lends to one build."""
+    """The secrets and agents that the client lends to one build."""
 
-    secrets: Secrets = field(default_factory=NoSecrets)
+    secrets: BuildSecrets = field(default_factory=NoSecrets)
     ssh: SshAgents = field(default_factory=NoSshAgents)

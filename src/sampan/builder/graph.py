@@ -1,54 +1,54 @@
-"""The build graph: vertices, what they do, and what comes out. The solver knows nothing more.
+"""The build graph: vertices and their operations. The solver knows nothing else.
 
     FROM busybox        [source]
     COPY f /            [source] <- [copy] -> [context]
     COPY --from=0 a b   [copy] -> [the last vertex of stage 0]
 
-An `Op` is opaque: it says under which key its result may be found again, and it makes the result.
+An `Operation` is opaque: it says under which key its result may be found again, and it makes the result.
 The first input of a vertex is the state that it continues; the others are what it reads.
 """
 
 from collections.abc import Sequence
 from typing import Protocol, runtime_checkable
 
-from sampan.builder.cache_keys import Key
+from sampan.builder.cache_keys import CacheKey
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.progress import Emit, StepStarted
-from sampan.builder.results import Result
+from sampan.builder.results import VertexResult
 from sampan.lib.dataclass import dataclass
 from sampan.store.image_records import LocalLayer
 
 
-class Op(Protocol):
+class Operation(Protocol):
     """One operation; used once, by one solver."""
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
-        """Content address of the operation with these inputs; None: never cached.
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
+        """Return the cache key for these inputs, or None if the result is never cached.
 
-        `run` is called after it, if at all.
+        It is called before `run`.
         """
         ...
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         """Make the result. Cancelled or failed, it leaves nothing behind."""
         ...
 
 
 @runtime_checkable
-class LayerOp(Op, Protocol):
-    """An operation with keys that have `apart`: its layer is the same on whatever it is put."""
+class LayerOp(Operation, Protocol):
+    """An operation whose layer doesn't depend on the base image, so it can be reused on another."""
 
-    async def put_on(self, inputs: Sequence[Result], layer: LocalLayer) -> Result:
-        """The result of `run`, with a layer that was made on another state.
+    async def put_on(self, inputs: Sequence[VertexResult], layer: LocalLayer) -> VertexResult:
+        """Make the result of `run` with a layer that was made on another base image.
 
-        Called after `key`. Raises NotFound if the layer has gone meanwhile.
+        It is called after `key`. Raises NotFound if the layer has gone meanwhile.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class StepLabel:
-    """Which line of progress a vertex is; see progress.StepStarted."""
+    """The line of progress that a vertex gets; see progress.StepStarted."""
 
     number: int
     total: int
@@ -63,10 +63,9 @@ class StepLabel:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Vertex:
-    """Compared by identity: two equal instructions are two steps. `use_cache` false: this one is
-    done anew, and recorded."""
+    """An operation with its inputs, compared by identity. Without `use_cache` it always runs."""
 
-    op: Op
+    op: Operation
     inputs: tuple["Vertex", ...] = ()
     label: StepLabel | None = None
     shows_result: bool = True

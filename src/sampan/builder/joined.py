@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.builder.trees import Tree, walk
+from sampan.builder.trees import FileTree, walk
 from sampan.errors import InvalidArgument
 from sampan.lib.tarstream import CHUNK, Entry, Kind
 
@@ -21,7 +21,7 @@ _ROOT = Entry(name="", kind=Kind.DIRECTORY, mode=0o755)
 class JoinedTree:
     """See trees.Tree."""
 
-    def __init__(self, trees: Mapping[str, Tree]) -> None:
+    def __init__(self, trees: Mapping[str, FileTree]) -> None:
         self._trees = trees
 
     def find(self, path: str) -> Entry | None:
@@ -37,18 +37,18 @@ class JoinedTree:
         return self._trees[folder].names(below) if folder else sorted(self._trees)
 
     def digest(self, entry: Entry) -> str:
-        tree, own = self._own(entry)
+        tree, own = self._split_entry(entry)
         return tree.digest(own)
 
     def data(self, entry: Entry) -> Iterator[bytes | memoryview]:
-        tree, own = self._own(entry)
+        tree, own = self._split_entry(entry)
         return tree.data(own)
 
     def inode(self, entry: Entry) -> Hashable | None:
-        tree, own = self._own(entry)
+        tree, own = self._split_entry(entry)
         return tree.inode(own)
 
-    def _own(self, entry: Entry) -> tuple[Tree, Entry]:
+    def _split_entry(self, entry: Entry) -> tuple[FileTree, Entry]:
         folder, _, below = entry.name.partition("/")
         return self._trees[folder], msgspec.structs.replace(entry, name=below)
 
@@ -63,8 +63,8 @@ class FileTwice(InvalidArgument):
 class MergedTree:
     """See trees.Tree. Making one walks through all of them; raises FileTwice."""
 
-    def __init__(self, trees: Mapping[str, Tree]) -> None:
-        self._owners: dict[str, Tree] = {"": next(iter(trees.values()))}
+    def __init__(self, trees: Mapping[str, FileTree]) -> None:
+        self._owners: dict[str, FileTree] = {"": next(iter(trees.values()))}
         self._below: dict[str, list[str]] = {"": []}
         names: dict[str, str] = {}
         for name, tree in trees.items():
@@ -96,7 +96,7 @@ class MergedTree:
         return self._owners[entry.name].inode(entry)
 
 
-class GivenFiles:
+class FlatTree:
     """See trees.Tree. Contents are bytes in memory or files of ours."""
 
     def __init__(self, files: Iterable[tuple[Entry, bytes | Path]] = ()) -> None:
@@ -106,7 +106,7 @@ class GivenFiles:
             self.add(entry, content)
 
     def add(self, entry: Entry, content: bytes | Path) -> None:
-        """`entry.name` has no slash."""
+        """Add a file, whose name has no slash."""
         self._entries[entry.name] = entry
         self._contents[entry.name] = content
 

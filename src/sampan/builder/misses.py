@@ -1,4 +1,4 @@
-"""Why a step wasn't cached: what it was made of the last time, against what it is made of now.
+"""Explains a cache miss by comparing a step's inputs with those of its last build.
 
 The instruction itself comes first; then what the client changed (files, build arguments), then what
 follows from something earlier (the base, the step before). What comes with another base or another
@@ -10,25 +10,25 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from sampan.builder.cache_keys import Key, Parts, Step
+from sampan.builder.cache_keys import CacheKey, KeyParts, StepPlace
 from sampan.builder.progress import Changed, Reason
 
 _MOST = 20  # reasons
 _RUN = "exec"
 
 
-class Before(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """What is remembered of a step: its text as written, and what it was made of."""
+class StepInputs(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """The remembered text and inputs of a step."""
 
     text: str = ""
     base: str = ""  # the name on FROM
     first: bool = False  # of its stage
     arguments: dict[str, str] = {}
-    parts: Parts
+    parts: KeyParts
 
 
-def remembered(key: Key, step: Step) -> Before:
-    return Before(
+def remember_inputs(key: CacheKey, step: StepPlace) -> StepInputs:
+    return StepInputs(
         text=step.text,
         base=step.base,
         first=step.index == 0,
@@ -37,30 +37,32 @@ def remembered(key: Key, step: Step) -> Before:
     )
 
 
-def reasons(before: Before | None, now: Before) -> tuple[Reason, ...]:
-    """Never empty."""
+def list_reasons(before: StepInputs | None, now: StepInputs) -> tuple[Reason, ...]:
+    """Return the differences between a step's last build and this one; at least one."""
     if before is None:
         return (Reason(Changed.NEVER_CACHED),)
     found: list[Reason] = []
     if before.text != now.text:
         found.append(Reason(Changed.INSTRUCTION, "", before.text, now.text))
     else:
-        found += _files(before.parts.files, now.parts.files)
-        found += _arguments(before, now)
+        found += _compare_files(before.parts.files, now.parts.files)
+        found += _compare_arguments(before, now)
     if before.parts.base != now.parts.base:
-        found.append(_base(before, now))
+        found.append(_explain_base(before, now))
     found += [
         Reason(Changed.SOURCE, "", *pair)
         for pair in zip(before.parts.sources, now.parts.sources, strict=False)
         if pair[0] != pair[1]
     ]
     if not found:
-        found += _values(Changed.ENVIRONMENT, before.parts.environment, now.parts.environment)
-        found += _values(Changed.SETTING, before.parts.settings, now.parts.settings)
+        found += _compare_values(
+            Changed.ENVIRONMENT, before.parts.environment, now.parts.environment
+        )
+        found += _compare_values(Changed.SETTING, before.parts.settings, now.parts.settings)
     return tuple(found[:_MOST]) or (Reason(Changed.RESULT_GONE),)
 
 
-def _files(before: Mapping[str, str], now: Mapping[str, str]) -> Iterator[Reason]:
+def _compare_files(before: Mapping[str, str], now: Mapping[str, str]) -> Iterator[Reason]:
     for path in sorted(before.keys() | now.keys()):
         if path not in before:
             yield Reason(Changed.FILE_ADDED, path)
@@ -70,21 +72,21 @@ def _files(before: Mapping[str, str], now: Mapping[str, str]) -> Iterator[Reason
             yield Reason(Changed.FILE_CHANGED, path)
 
 
-def _arguments(before: Before, now: Before) -> list[Reason]:
-    """All that RUN gets, and those that the words of another instruction name."""
+def _compare_arguments(before: StepInputs, now: StepInputs) -> list[Reason]:
+    """Return the changed arguments: all for a RUN, else those that the instruction names."""
     old, new = dict(before.parts.arguments), dict(now.parts.arguments)
     for name in {*before.arguments, *now.arguments}:
         if now.parts.kind == _RUN or re.search(rf"\$\{{?{re.escape(name)}\b", now.text):
-            old |= _one(before.arguments, name)
-            new |= _one(now.arguments, name)
-    return list(_values(Changed.ARGUMENT, old, new))
+            old |= _select_one(before.arguments, name)
+            new |= _select_one(now.arguments, name)
+    return list(_compare_values(Changed.ARGUMENT, old, new))
 
 
-def _one(values: Mapping[str, str], name: str) -> dict[str, str]:
+def _select_one(values: Mapping[str, str], name: str) -> dict[str, str]:
     return {name: values[name]} if name in values else {}
 
 
-def _base(before: Before, now: Before) -> Reason:
+def _explain_base(before: StepInputs, now: StepInputs) -> Reason:
     if now.first:
         names = "" if before.base == now.base else before.base
         return Reason(
@@ -96,7 +98,7 @@ def _base(before: Before, now: Before) -> Reason:
     return Reason(Changed.PARENT)
 
 
-def _values(
+def _compare_values(
     changed: Changed, before: Mapping[str, str], now: Mapping[str, str]
 ) -> Iterator[Reason]:
     for name in sorted(before.keys() | now.keys()):

@@ -19,21 +19,23 @@ _BITS = {"r": 4, "w": 2, "x": 1}
 _LIMIT = 0o7777
 
 
-class InvalidMode(InvalidArgument):
+class InvalidChmod(InvalidArgument):
     def __init__(self, text: str) -> None:
         super().__init__(f"invalid chmod parameter: '{text}'. it should be octal string")
 
 
 def parse_mode(text: str) -> ModeChange:
-    """Raises InvalidMode."""
+    """Parse --chmod into a function of a file's mode and whether it is a directory. Raises
+    InvalidMode.
+    """
     if _OCTAL.fullmatch(text):
         fixed = int(text, 8)
         if fixed > _LIMIT:
-            raise InvalidMode(text)
+            raise InvalidChmod(text)
         return lambda _mode, _is_directory: fixed
     clauses = [_CLAUSE.fullmatch(clause) for clause in text.split(",")]
     if not all(clauses):
-        raise InvalidMode(text)
+        raise InvalidChmod(text)
     actions = [
         (set(found[1]) & set("ugo") or set("ugo"), action[1], action[2])
         for found in clauses
@@ -53,7 +55,7 @@ def _apply(mode: int, who: set[str], operator: str, letters: str, *, is_director
     wanted = covered = 0
     for one in who:
         shift = _SHIFTS[one]
-        wanted |= _bits(mode, letters, is_directory=is_directory) << shift
+        wanted |= _parse_bits(mode, letters, is_directory=is_directory) << shift
         covered |= 0o7 << shift
         special = {"u": 0o4000, "g": 0o2000}.get(one, 0)
         covered |= special
@@ -70,7 +72,7 @@ def _apply(mode: int, who: set[str], operator: str, letters: str, *, is_director
             return mode & ~covered | wanted
 
 
-def _bits(mode: int, letters: str, *, is_directory: bool) -> int:
+def _parse_bits(mode: int, letters: str, *, is_directory: bool) -> int:
     bits = 0
     for letter in letters:
         if letter in _BITS:

@@ -6,10 +6,10 @@ either case, or as the image name that it is (`alpine` is `docker.io/library/alp
 
 from collections.abc import Mapping, Sequence
 
-from sampan.builder.cache_keys import Key
-from sampan.builder.ops.source import Context
+from sampan.builder.cache_keys import CacheKey
+from sampan.builder.ops.source import BuildContext
 from sampan.builder.progress import Emit
-from sampan.builder.results import Result, State
+from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.oci.reference import parse_reference
@@ -22,14 +22,14 @@ class NamedImage:
 
 @dataclass(frozen=True, slots=True)
 class NamedFiles:
-    context: Context
+    context: BuildContext
 
 
 @dataclass(frozen=True, slots=True)
 class NamedState:
     """The result of another build."""
 
-    state: State
+    state: ImageState
 
 
 Named = NamedImage | NamedFiles | NamedState
@@ -41,20 +41,20 @@ class FilesAsBase(InvalidArgument):
 
 
 class NamedSources:
-    """Looks names up."""
+    """Looks named contexts up, in every spelling of an image's name."""
 
     def __init__(self, named: Mapping[str, Named]) -> None:
-        self._named = {_canonical(name): meaning for name, meaning in named.items()}
+        self._named = {_normalise_name(name): meaning for name, meaning in named.items()}
 
     def find(self, name: str) -> Named | None:
-        return self._named.get(_canonical(name)) if self._named else None
+        return self._named.get(_normalise_name(name)) if self._named else None
 
 
 def is_same_name(one: str, other: str) -> bool:
-    return _canonical(one) == _canonical(other)
+    return _normalise_name(one) == _normalise_name(other)
 
 
-def _canonical(name: str) -> str:
+def _normalise_name(name: str) -> str:
     try:
         return str(parse_reference(name.lower()).with_default_tag())
     except InvalidArgument:
@@ -62,13 +62,13 @@ def _canonical(name: str) -> str:
 
 
 class KnownState:
-    """An operation whose result is there."""
+    """An operation that returns a state which exists already."""
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: ImageState) -> None:
         self._state = state
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         return None
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         return self._state

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.builder.trees import Tree, walk
+from sampan.builder.trees import FileTree, walk
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tarstream import CHUNK, Entry, Kind, TarReader
@@ -40,15 +40,15 @@ class CopyFailed(InvalidArgument):
 
 @dataclass(frozen=True, slots=True)
 class NewFolder:
-    """To be filled with what is below `source` in the tree."""
+    """A folder that is still to be filled with the files below `source` in `tree`."""
 
-    tree: Tree
+    tree: FileTree
     source: str
     change: Change
 
 
 class NewFolders:
-    """Of one copy. `firsts` says which path has a file that has several names in the source."""
+    """The unfilled folders of one copy. `firsts` has the first path of each hard-linked file."""
 
     def __init__(self) -> None:
         self.firsts: dict[Hashable, str] = {}
@@ -56,11 +56,15 @@ class NewFolders:
         self._waiting: dict[str, NewFolder] = {}
 
     def add(self, path: str, folder: NewFolder) -> None:
-        """`path`: relative to the root, without links."""
+        """Leave a folder for later; `path` is relative to the root, and has no links."""
         self._waiting[path] = folder
 
     def fill(self, root: Path, path: str, archive: TreeWriter) -> bool:
-        """False: the folder isn't one of these. Its own times stay. Raises CopyFailed, NoSpace."""
+        """Write a waiting folder's files to the disk and to the archive; return False for other
+        paths.
+
+        The folder's own times stay. Raises CopyFailed, NoSpace.
+        """
         folder = self._waiting.pop(path, None)
         if folder is None:
             return False
@@ -99,7 +103,7 @@ class _Filling:
             else:
                 self._add_other(placed)
 
-    def _add_file(self, tree: Tree, entry: Entry, placed: Entry) -> None:
+    def _add_file(self, tree: FileTree, entry: Entry, placed: Entry) -> None:
         path, inode = placed.name, tree.inode(entry)
         first = path if inode is None else self.firsts.setdefault(inode, path)
         if first == path:
@@ -122,7 +126,7 @@ class _Filling:
 
 
 class _Archiving(TarReader):
-    """A file's data on its way to the extractor goes into the archive, too."""
+    """Writes a file's data to the archive while the extractor writes it to the disk."""
 
     def __init__(
         self, pieces: Iterator[bytes | memoryview], placed: Entry, archive: TreeWriter

@@ -1,4 +1,4 @@
-"""`--chown=user:group`: numbers as they are, names by the root file system's passwd and group."""
+"""`--chown=user:group`: resolves names with the passwd and group files of a root file system."""
 
 from pathlib import Path
 
@@ -19,20 +19,20 @@ class UnknownOwner(InvalidArgument):
 
 
 def resolve_owner(root: Path, text: str) -> tuple[int, int]:
-    """Without a group it's the user's own; for a number, which may be nobody's, the same number.
+    """Return uid and gid for `user[:group]`. Raises UnknownOwner, InvalidArgument.
 
-    Without a user (`:group`) it's root. Raises UnknownOwner, InvalidArgument.
+    Without a group, a name gets its own and a number gets the same number; `:group` means root.
     """
     user, colon, group = text.partition(":")
     if (colon and not group) or ":" in group:
         raise InvalidArgument(f"invalid chown string parse: {text}")
-    uid = gid = _number(user or "0")
+    uid = gid = _parse_id(user or "0")
     if uid is None:
         uid, gid = _look_up(root, "etc/passwd", user, 2), _look_up(root, "etc/passwd", user, 3)
         if uid is None or gid is None:
             raise UnknownOwner(field="uid", kind="user", name=user)
     if colon:
-        gid = _number(group)
+        gid = _parse_id(group)
         if gid is None:
             gid = _look_up(root, "etc/group", group, 2)
     if gid is None:
@@ -40,7 +40,7 @@ def resolve_owner(root: Path, text: str) -> tuple[int, int]:
     return uid, gid
 
 
-def _number(text: str) -> int | None:
+def _parse_id(text: str) -> int | None:
     if not text.isdecimal():
         return None
     value = int(text[:_MAX_DIGITS])
@@ -50,6 +50,6 @@ def _number(text: str) -> int | None:
 
 
 def _look_up(root: Path, path: str, name: str, column: int) -> int | None:
-    """A number in the line that begins with `name`."""
+    """Return the number in a column of the line that begins with `name`, or None."""
     rows = read_rows(root, path, columns=column + 1, most_bytes=_FILE_LIMIT)
-    return next((_number(row[column]) for row in rows if row[0] == name), None)
+    return next((_parse_id(row[column]) for row in rows if row[0] == name), None)

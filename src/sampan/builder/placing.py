@@ -23,7 +23,7 @@ from sampan.builder.modes import ModeChange
 from sampan.builder.newfolders import Change, CopyFailed, NewFolder, NewFolders
 from sampan.builder.owner import resolve_owner
 from sampan.builder.selection import Selected
-from sampan.builder.trees import PieceReader, Tree
+from sampan.builder.trees import FileTree, PieceReader
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tarstream import BLOCK, CorruptTar, Entry, Kind, TarReader
@@ -34,7 +34,7 @@ from sampan.store.extractor import BadEntry, DirectoryInTheWay, Extractor
 
 
 class ManySources(InvalidArgument):
-    """BuildKit lets the last one win."""
+    """Several sources for one file; BuildKit would let the last one win."""
 
     def __init__(self, keyword: str) -> None:
         super().__init__(
@@ -44,7 +44,7 @@ class ManySources(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Placement:
+class CopyRules:
     """`keep_owner` is for --from; `downloads` names files that are no local archives.
 
     Archives are unpacked when `unpack` says so; None is ADD's rule: local ones, not downloads.
@@ -64,6 +64,7 @@ class Placement:
     folder_mode: int = 0o755
 
     def unpacks(self, name: str) -> bool:
+        """Return whether an archive of that name is to be unpacked."""
         return name not in self.downloads if self.unpack is None else self.unpack
 
     def mode_of(self, entry: Entry) -> int:
@@ -75,12 +76,12 @@ class Placement:
 def place(
     root: Path,
     selected: Sequence[Selected],
-    placement: Placement,
+    placement: CopyRules,
     later: NewFolders | None = None,
 ) -> None:
-    """Folders where nothing was may be left to `later`.
+    """Copy the selected entries into `root`; the filling of new folders may be left to `later`.
 
-    Raises CopyFailed, ManySources, and InvalidArgument for archives and owners that can't be.
+    Raises CopyFailed, ManySources, and InvalidArgument for bad archives and owners.
     """
     owner = resolve_owner(root, placement.chown) if placement.chown else None
     if len(selected) > 1 or any(one.above or one.is_filtered for one in selected):
@@ -94,11 +95,8 @@ def place(
         raise CopyFailed(f"{placement.destination}: not a directory") from error
 
 
-def lay_out(tree: Tree, path: str, target: Path) -> Path:
-    """Copy what is at `path` in the tree (no links in it) to `target`, owners and modes kept.
-
-    A directory goes into `target`, made if need be; a file becomes it. Returns `target`.
-    """
+def lay_out(tree: FileTree, path: str, target: Path) -> Path:
+    """Copy the file or directory at `path` to `target`, with owners and modes; return `target`."""
     entry = tree.find(path)
     assert entry is not None
     one = Selected(tree, path, "", entry)
@@ -117,17 +115,17 @@ def lay_out(tree: Tree, path: str, target: Path) -> Path:
 def _place_one(
     root: Path,
     one: Selected,
-    placement: Placement,
+    placement: CopyRules,
     owner: tuple[int, int] | None,
     later: NewFolders | None,
     *,
     is_alone: bool,
 ) -> None:
     into_folder = placement.destination.endswith("/")
-    change = partial(_dress, placement=placement, owner=owner)
+    change = partial(_adapt_entry, placement=placement, owner=owner)
     if one.merges:
         is_new = not resolve_beneath(root, placement.destination).exists()
-        folder = _folder(root, placement, owner)
+        folder = _ensure_destination(root, placement, owner)
         if is_new and placement.chmod is not None and not one.above:
             folder.chmod(placement.chmod(stat.S_IMODE(folder.stat().st_mode), True))
         if is_new and later is not None:
@@ -136,28 +134,28 @@ def _place_one(
             _place_files(root, folder, one, change, later, replaces=placement.replaces)
         return
     if placement.unpacks(one.name) and _is_archive(one):
-        folder = _folder(root, placement, owner)
+        folder = _ensure_destination(root, placement, owner)
         source = PieceReader(one.tree.data(one.entry))
         into = "/" + str(folder.relative_to(root))
         plain_extract(source, root, into=into, owner=owner, keep_directories=True)
         return
     target = resolve_beneath(root, placement.destination)
     if into_folder or target.is_dir():
-        target = _folder(root, placement, owner) / one.name
+        target = _ensure_destination(root, placement, owner) / one.name
     elif not is_alone:
         raise ManySources(placement.keyword)
     _make_parents(root, target.parent, placement, owner)
     _place_files(root, target, one, change, replaces=placement.replaces)
 
 
-def _folder(root: Path, placement: Placement, owner: tuple[int, int] | None) -> Path:
+def _ensure_destination(root: Path, placement: CopyRules, owner: tuple[int, int] | None) -> Path:
     folder = resolve_beneath(root, placement.destination)
     _make_parents(root, folder, placement, owner)
     return folder
 
 
 def _make_parents(
-    root: Path, folder: Path, placement: Placement, owner: tuple[int, int] | None
+    root: Path, folder: Path, placement: CopyRules, owner: tuple[int, int] | None
 ) -> None:
     path = "/" + str(folder.relative_to(root))
     make_dirs_beneath(root, path, mode=placement.folder_mode, owner=owner or (0, 0))
@@ -172,7 +170,7 @@ def _place_files(
     *,
     replaces: bool,
 ) -> None:
-    """Hard links within one source stay what they are."""
+    """Copy the entries of one source to `target`, and keep its hard links."""
     base = target.relative_to(root).parts
     firsts = {} if later is None else later.firsts
     closed: set[str] = set()
@@ -192,14 +190,14 @@ def _place_files(
 
 
 def _is_free(root: Path, path: str) -> bool:
-    """Nothing has the name, and no link leads elsewhere on the way to it."""
+    """Return whether nothing has the name, and no link lies on the way to it."""
     return resolve_beneath(root, path) == root / path and not os.path.lexists(root / path)
 
 
-def _dress(
-    entry: Entry, path: str, *, placement: Placement, owner: tuple[int, int] | None
+def _adapt_entry(
+    entry: Entry, path: str, *, placement: CopyRules, owner: tuple[int, int] | None
 ) -> Entry:
-    """The entry as it is to be in the image."""
+    """Return the entry with the path, owner, mode and time that it gets in the image."""
     uid, gid = owner or ((entry.uid, entry.gid) if placement.keep_owner else (0, 0))
     mtime_ns = entry.mtime_ns if placement.mtime_ns is None else placement.mtime_ns
     return msgspec.structs.replace(
@@ -208,9 +206,9 @@ def _dress(
 
 
 class _Data(TarReader):
-    """What the extractor takes a member's data from: here, a file of a tree."""
+    """Gives the extractor a member's data from a file of a tree."""
 
-    def __init__(self, tree: Tree, entry: Entry) -> None:
+    def __init__(self, tree: FileTree, entry: Entry) -> None:
         self._tree = tree
         self._member = entry
 
@@ -222,7 +220,7 @@ class _Data(TarReader):
 
 
 def _is_archive(one: Selected) -> bool:
-    """By content: something compressed that is a tar inside, or a tar."""
+    """Return whether the file's content is a tar, plain or compressed."""
     if one.entry.kind is not Kind.REGULAR or one.entry.size_bytes == 0:
         return False
     source = PieceReader(one.tree.data(one.entry))

@@ -1,4 +1,4 @@
-"""What a build tells while it runs: typed events, rendered elsewhere.
+"""The events of a running build, which are rendered elsewhere.
 
 The builder calls `Emit` on the event loop's thread; it never blocks and never fails. Order
 within one step: StepStarted, then CacheUsed or CacheMissed, then any of the middle ones, then
@@ -20,8 +20,9 @@ from sampan.lib.dataclass import dataclass
 
 @dataclass(frozen=True, slots=True)
 class StepStarted:
-    """`text` is the instruction as written, `place` where it stands in its stage (see places.py);
-    empty for steps that only change the configuration. `digest` is the client's own name of it."""
+    """`text` is the instruction as written; `place` is its number in its stage, "" for steps that
+    only change the configuration. `digest` is the client's own name of the step.
+    """
 
     number: int
     total: int
@@ -37,7 +38,7 @@ class CacheUsed:
 
 
 class Changed(enum.Enum):
-    """Which kind of input made a step differ from the last time."""
+    """The kind of input that made a step differ from its last build."""
 
     NEVER_CACHED = "never cached before"
     NO_CACHE = "the cache is not used"
@@ -88,7 +89,7 @@ class Running:
 
 
 @dataclass(frozen=True, slots=True)
-class Output:
+class ProgramOutput:
     """Bytes as the program wrote them."""
 
     data: bytes
@@ -122,7 +123,7 @@ class StageFinished:
 
 
 @dataclass(frozen=True, slots=True)
-class Notice:
+class UserNotice:
     """A line for the user."""
 
     text: str
@@ -152,12 +153,12 @@ Event = (
     | CacheMissed
     | StepFailed
     | Running
-    | Output
+    | ProgramOutput
     | RunEnded
     | StepResult
     | Triggers
     | StageFinished
-    | Notice
+    | UserNotice
     | LintFound
     | Pulling
 )
@@ -172,9 +173,12 @@ class Emit(Protocol):
 
 
 class BuildEmit(Emit, Protocol):
-    """The whole build's; what is told outside of stages goes here directly."""
+    """Takes the events of a whole build; those outside of stages go here directly."""
 
     def stage(self, index: int) -> Emit:
-        """The events of one stage. Called once for each stage, in the order of the file, before
-        the first of them begins; a stage's last event is StageFinished, unless it fails."""
+        """Return the receiver of one stage's events.
+
+        It is called once for each stage, in the order of the file, before the first one begins. A
+        stage's last event is StageFinished, unless it fails.
+        """
         ...

@@ -2,22 +2,22 @@
 
 from typing import Protocol
 
-from sampan.builder.trees import Tree
+from sampan.builder.trees import FileTree
 from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import ChainId
 from sampan.oci.image_config import ImageRunConfig
 from sampan.store.image_records import Image
 
 
-class Result(Protocol):
-    """What a vertex made. Results with equal identities are interchangeable."""
+class VertexResult(Protocol):
+    """The result of a vertex. Results with equal identities are interchangeable."""
 
     @property
     def identity(self) -> str: ...
 
 
 @dataclass(frozen=True, slots=True)
-class State:
+class ImageState:
     """An image in the store; without one, the empty state of FROM scratch."""
 
     image: Image | None = None
@@ -40,8 +40,8 @@ class State:
 
 
 @dataclass(frozen=True, slots=True)
-class LeftState(State):
-    """What a failed step has left over `image`: to be looked into, and never a result."""
+class LeftState(ImageState):
+    """The files that a failed step left over `image`; they are only looked into."""
 
     left: ChainId | None = None
 
@@ -51,16 +51,17 @@ class LeftState(State):
 
 
 @dataclass(frozen=True, slots=True)
-class Files:
+class SourceFiles:
     """The build context, or here-documents of one instruction."""
 
-    tree: Tree
+    tree: FileTree
 
     @property
     def identity(self) -> str:
         return ""
 
 
-def state_of(result: Result) -> State:
-    assert isinstance(result, State)
+def require_state(result: VertexResult) -> ImageState:
+    """Return a result that must be a state: we build the graphs, so another kind is a bug."""
+    assert isinstance(result, ImageState)
     return result

@@ -1,4 +1,4 @@
-"""Which entries COPY and ADD take, and the content address of these.
+"""Selects the entries that COPY and ADD take, and hashes them.
 
 A source is a path or a pattern (Go's filepath.Match, one element at a time). A directory stands
 for its contents. Links in a source's own path are followed inside the tree; links met inside a
@@ -14,9 +14,9 @@ import re
 from collections.abc import Container, Iterator, Sequence
 
 from sampan.builder.context import ContextTree
-from sampan.builder.dockerfile.glob import matcher
+from sampan.builder.dockerfile.glob import make_matcher
 from sampan.builder.dockerfile.ignore import IgnoreRules
-from sampan.builder.trees import Tree, resolve, walk
+from sampan.builder.trees import FileTree, resolve, walk
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.tarstream import Entry, Kind
@@ -45,7 +45,7 @@ class Selected:
     patterns don't match only the folders are left that lead to something.
     """
 
-    tree: Tree
+    tree: FileTree
     path: str
     name: str
     entry: Entry
@@ -64,17 +64,19 @@ class Selected:
 
     @property
     def merges(self) -> bool:
-        """Its entries go into the destination, which is a directory; else it may become it."""
+        """Return whether its entries go into the destination, rather than one file becoming it."""
         return self.is_directory or bool(self.above)
 
     def entries(self, closed: Container[str] = ()) -> Iterator[tuple[str, Entry]]:
-        """(path below the destination, entry); for a lone file the path is empty. `closed` as for
-        trees.walk."""
+        """Yield each entry with its path below the destination, which is "" for a lone file.
+
+        The contents of the directories in `closed` are left out.
+        """
         if self.included is None:
-            yield from self._entries(closed)
+            yield from self._list_entries(closed)
             return
         waiting: list[tuple[str, Entry]] = []  # folders in which nothing was found yet
-        for path, entry in self._entries():
+        for path, entry in self._list_entries():
             while waiting and not path.startswith(f"{waiting[-1][0]}/"):
                 waiting.pop()
             if self.included.excluded(path or self.name):
@@ -84,17 +86,17 @@ class Selected:
             elif entry.kind is Kind.DIRECTORY:
                 waiting.append((path, entry))
 
-    def _entries(self, closed: Container[str] = ()) -> Iterator[tuple[str, Entry]]:
+    def _list_entries(self, closed: Container[str] = ()) -> Iterator[tuple[str, Entry]]:
         if not self.merges:
-            if not self._excludes(self.name):
+            if not self._is_excluded(self.name):
                 yield "", self.entry
             return
         prefix = ""
         if self.above:
             prefix = self.above[-1]
-            if self._excludes(prefix):
+            if self._is_excluded(prefix):
                 return
-            yield from self._folders()
+            yield from self._list_parents()
             yield prefix, self.entry
             if not self.is_directory:
                 return
@@ -102,11 +104,11 @@ class Selected:
         cut = len(self.path) + 1 if self.path else 0
         for entry in walk(self.tree, self.path, closed):
             path = prefix + entry.name[cut:]
-            if not self._excludes(path):
+            if not self._is_excluded(path):
                 yield path, entry
 
-    def _folders(self) -> Iterator[tuple[str, Entry]]:
-        """As they are in the tree; links on the way were followed, so they become directories."""
+    def _list_parents(self) -> Iterator[tuple[str, Entry]]:
+        """Yield the parent folders that --parents keeps; a link among them becomes a directory."""
         up = len(self.above) - 1
         for index, path in enumerate(self.above[:-1]):
             folder = "/".join(self.path.split("/")[: index - up])
@@ -114,15 +116,16 @@ class Selected:
             is_folder = found is not None and found.kind is Kind.DIRECTORY
             yield path, found if found is not None and is_folder else _FOLDER
 
-    def _excludes(self, path: str) -> bool:
+    def _is_excluded(self, path: str) -> bool:
         return self.excluded is not None and self.excluded.excluded(path)
 
 
 def select_with_parents(
-    tree: Tree, source: str, *, keyword: str, from_context: bool
+    tree: FileTree, source: str, *, keyword: str, from_context: bool
 ) -> list[Selected]:
-    """COPY --parents: folders are kept, those after `/./` when the source has it; `**` is any
-    depth. Raises as `select`."""
+    """Expand a source of COPY --parents, which keeps its folders, or those after `/./`. Raises as
+    `select`.
+    """
     before = source.partition("/./")[0] if "/./" in source else ""
     kept_from = len(_clean(before).split("/")) if before else 0
     found = []
@@ -133,30 +136,32 @@ def select_with_parents(
     return found
 
 
-def select(tree: Tree, source: str, *, keyword: str, from_context: bool) -> list[Selected]:
-    """Expand one source. Raises SourceMissing; a pattern may select nothing."""
+def select(tree: FileTree, source: str, *, keyword: str, from_context: bool) -> list[Selected]:
+    """Return the entries that a path or pattern names; a pattern may find none. Raises
+    SourceMissing.
+    """
     path = _clean(source)
     if not _MAGIC.search(path):
-        found = _selected(tree, path)
+        found = _select_path(tree, path)
         if found is None:
             raise SourceMissing(keyword, path, from_context=from_context)
         return [found]
     try:
         parts = path.split("/")
         for part in parts:
-            matcher(part)
+            make_matcher(part)
     except re.error as error:
         raise InvalidArgument(f"{keyword} failed: syntax error in pattern") from error
-    matches = (_selected(tree, match) for match in _matches(tree, "", parts))
+    matches = (_select_path(tree, match) for match in _match_parts(tree, "", parts))
     return [match for match in matches if match is not None]
 
 
-def match_paths(tree: Tree, pattern: str) -> list[str]:
-    """Of what a pattern finds, the names themselves: a link at the end isn't followed."""
-    return list(_matches(tree, "", _clean(pattern).split("/")))
+def match_paths(tree: FileTree, pattern: str) -> list[str]:
+    """Return the paths that match a pattern; a link at the end isn't followed."""
+    return list(_match_parts(tree, "", _clean(pattern).split("/")))
 
 
-def _selected(tree: Tree, path: str) -> Selected | None:
+def _select_path(tree: FileTree, path: str) -> Selected | None:
     found = resolve(tree, path)
     if found is None:
         return None
@@ -164,7 +169,7 @@ def _selected(tree: Tree, path: str) -> Selected | None:
 
 
 def _clean(source: str) -> str:
-    """`..` stops at the root, as in BuildKit: a context has nothing above it."""
+    """Normalise a path; `..` stops at the root, as in BuildKit."""
     parts: list[str] = []
     for part in source.split("/"):
         if part == "..":
@@ -174,28 +179,28 @@ def _clean(source: str) -> str:
     return "/".join(parts)
 
 
-def _matches(tree: Tree, folder: str, parts: list[str]) -> Iterator[str]:
-    """Paths as called: links on the way are followed by `resolve`, not written out."""
+def _match_parts(tree: FileTree, folder: str, parts: list[str]) -> Iterator[str]:
+    """Yield the matching paths as they are named: links on the way stay in them."""
     first, rest = parts[0], parts[1:]
     if first == "**":
-        yield from _matches_at_any_depth(tree, folder, rest)
+        yield from _match_at_any_depth(tree, folder, rest)
         return
     found = resolve(tree, folder)
     if found is None or found.entry.kind is not Kind.DIRECTORY:
         return
-    matches = matcher(first)
+    matches = make_matcher(first)
     for name in tree.names(found.path):
         if not matches(name):
             continue
         path = f"{folder}/{name}" if folder else name
         if rest:
-            yield from _matches(tree, path, rest)
+            yield from _match_parts(tree, path, rest)
         else:
             yield path
 
 
-def _matches_at_any_depth(tree: Tree, folder: str, rest: list[str]) -> Iterator[str]:
-    """`**`: this folder and all below it, links to folders left out."""
+def _match_at_any_depth(tree: FileTree, folder: str, rest: list[str]) -> Iterator[str]:
+    """Match `rest` in a folder and in all below it, as `**` does; links aren't followed."""
     found = resolve(tree, folder)
     if found is None or found.entry.kind is not Kind.DIRECTORY:
         return
@@ -206,14 +211,14 @@ def _matches_at_any_depth(tree: Tree, folder: str, rest: list[str]) -> Iterator[
     folders = [found.path]
     folders += [one.name for one in walk(tree, found.path) if one.kind is Kind.DIRECTORY]
     for one in folders:
-        for path in _matches(tree, one, rest):
+        for path in _match_parts(tree, one, rest):
             if path not in seen:
                 seen.add(path)
                 yield path
 
 
-def content_hash(selected: Sequence[Selected], files: dict[str, str] | None = None) -> str:
-    """The address as history shows it. `files` gets the hash of each entry, by its path."""
+def hash_selection(selected: Sequence[Selected], files: dict[str, str] | None = None) -> str:
+    """Return the hash that the history shows; add each entry's hash to `files`, by path."""
     hashes = [_hash_one(one, {} if files is None else files) for one in selected]
     if len(hashes) == 1:
         return hashes[0]
@@ -245,7 +250,7 @@ def _hash_directory(selected: Selected) -> tuple[str, dict[str, str]]:
     return digest.hexdigest(), files
 
 
-def _hash_entry(tree: Tree, name: str, entry: Entry) -> str:
+def _hash_entry(tree: FileTree, name: str, entry: Entry) -> str:
     content = tree.digest(entry) if entry.kind is Kind.REGULAR else ""
     fields = (
         f"{name}\0{entry.kind.name}\0{entry.mode:o}\0{entry.uid}\0{entry.gid}\0{entry.size_bytes}"

@@ -15,53 +15,58 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from sampan.builder import progress
-from sampan.builder.cache import Cache, Made
-from sampan.builder.cache_keys import Key, Step
-from sampan.builder.graph import LayerOp, Op, Vertex
+from sampan.builder.cache import SolvedStep, StepCache
+from sampan.builder.cache_keys import CacheKey, StepPlace
+from sampan.builder.graph import LayerOp, Operation, Vertex
 from sampan.builder.progress import BuildEmit, Changed, Emit, Reason
-from sampan.builder.results import Result
+from sampan.builder.results import VertexResult
 from sampan.errors import NotFound, SampanError
 from sampan.lib.tasks import TaskGroup
 
-_NOWHERE = Step()
+_NOWHERE = StepPlace()
 
 
 class Solver:
-    """One per build. `use_cache` false: everything is made anew, and recorded."""
+    """Solves the vertices of one build. Without `use_cache` every step runs, and is recorded."""
 
-    def __init__(self, cache: Cache, *, use_cache: bool) -> None:
+    def __init__(self, cache: StepCache, *, use_cache: bool) -> None:
         self._cache = cache
         self._use_cache = use_cache
-        self._solved: dict[Vertex, asyncio.Future[Result]] = {}
+        self._solved: dict[Vertex, asyncio.Future[VertexResult]] = {}
         self._early: dict[Vertex, _Held] = {}
-        self._made: list[Made] = []
-        self.steps: list[Made] = []  # all that have a key, cached or done
+        self._made: list[SolvedStep] = []
+        self.steps: list[SolvedStep] = []  # all that have a key, cached or done
 
     async def solve(
-        self, vertex: Vertex, emit: Emit, step: Step = _NOWHERE, *, use_cache: bool = True
-    ) -> Result:
-        """`step` is the vertex's place in its Dockerfile; `use_cache` false: this one anew."""
+        self, vertex: Vertex, emit: Emit, step: StepPlace = _NOWHERE, *, use_cache: bool = True
+    ) -> VertexResult:
+        """Return a vertex's result, from the cache or by running it; each vertex is solved once.
+
+        `step` is its place in the Dockerfile.
+        """
         known = self._solved.get(vertex)
         if known is not None:
             if vertex in self._early:
                 self._early[vertex].release(emit)
             return await asyncio.shield(known)
-        return await self._first(vertex, emit, step, use_cache=use_cache)
+        return await self._solve_once(vertex, emit, step, use_cache=use_cache)
 
     async def begin(self, vertex: Vertex) -> None:
-        """Solve a vertex that somebody will ask for. What is wrong with it is told to them."""
+        """Solve a vertex early; its events and its failure go to the first caller of `solve`."""
         if vertex not in self._solved:
             held = self._early[vertex] = _Held()
             with suppress(Exception):  # the future has it
-                await self._first(vertex, held, _NOWHERE, use_cache=True)
+                await self._solve_once(vertex, held, _NOWHERE, use_cache=True)
 
     async def save(self) -> None:
-        """Record what was made so far."""
+        """Record the steps that ran so far in the cache."""
         made, self._made = self._made, []
         if made:
             await self._cache.record(made)
 
-    async def _first(self, vertex: Vertex, emit: Emit, step: Step, *, use_cache: bool) -> Result:
+    async def _solve_once(
+        self, vertex: Vertex, emit: Emit, step: StepPlace, *, use_cache: bool
+    ) -> VertexResult:
         future = self._solved[vertex] = asyncio.get_running_loop().create_future()
         try:
             use_cache = use_cache and vertex.use_cache and self._use_cache
@@ -76,7 +81,9 @@ class Solver:
         future.set_result(result)
         return result
 
-    async def _solve(self, vertex: Vertex, emit: Emit, step: Step, *, use_cache: bool) -> Result:
+    async def _solve(
+        self, vertex: Vertex, emit: Emit, step: StepPlace, *, use_cache: bool
+    ) -> VertexResult:
         inputs = [await self.solve(vertex.inputs[0], emit)] if vertex.inputs else []
         if vertex.label is not None:
             emit(vertex.label.started())
@@ -87,7 +94,7 @@ class Solver:
         if key is not None and not use_cache:
             emit(progress.CacheMissed((Reason(Changed.NO_CACHE),)))
         elif key is not None:
-            result = await self._found(key, step) or await self._put_on(
+            result = await self._find_cached(key, step) or await self._put_on(
                 vertex.op, inputs, key, step
             )
             missed = () if result else await self._cache.why(key, step)
@@ -99,16 +106,16 @@ class Solver:
             emit(progress.StepResult(result.identity))
         return result
 
-    async def _found(self, key: Key, step: Step) -> Result | None:
+    async def _find_cached(self, key: CacheKey, step: StepPlace) -> VertexResult | None:
         result = await self._cache.find(key, step)
         if result is not None:
-            self.steps.append(Made(key, step, result))
+            self.steps.append(SolvedStep(key, step, result))
         return result
 
     async def _put_on(
-        self, op: Op, inputs: Sequence[Result], key: Key, step: Step
-    ) -> Result | None:
-        """With the layer that the step made on another state; None: there is none."""
+        self, op: Operation, inputs: Sequence[VertexResult], key: CacheKey, step: StepPlace
+    ) -> VertexResult | None:
+        """Make the result from the step's cached layer of another base; None if there is none."""
         layer = await self._cache.find_layer(key.apart) if key.apart else None
         if layer is None or not isinstance(op, LayerOp):
             return None
@@ -119,15 +126,15 @@ class Solver:
         self._note(key, step, result)
         return result
 
-    def _note(self, key: Key | None, step: Step, result: Result) -> None:
+    def _note(self, key: CacheKey | None, step: StepPlace, result: VertexResult) -> None:
         if key is not None:
-            made = Made(key, step, result)
+            made = SolvedStep(key, step, result)
             self.steps.append(made)
             self._made.append(made)
 
 
 class _Held:
-    """Keeps what an early input tells until somebody asks for it, then passes everything on."""
+    """Holds an early input's events back until `release`, then passes everything on."""
 
     def __init__(self) -> None:
         self._kept: list[progress.Event] = []
@@ -153,19 +160,22 @@ class _Held:
 
 async def solve_side_by_side(
     solver: Solver, last: Vertex, emit: BuildEmit, failed: list[Vertex]
-) -> Result:
-    """Raises what the first vertex that failed did; it's the first in `failed`."""
+) -> VertexResult:
+    """Solve all inputs of `last` at once, each when its own inputs are there; return its result.
+
+    The first failure cancels the others and is raised; its vertex is the first in `failed`.
+    """
     tasks = []
     try:
         async with TaskGroup() as group:
-            for number, vertex in enumerate(_inputs_first(last)):
+            for number, vertex in enumerate(_sort_inputs_first(last)):
                 tasks.append(group.create_task(_solve(solver, vertex, emit.stage(number), failed)))
     except BaseExceptionGroup as errors:
         raise errors.exceptions[0] from None
     return tasks[-1].result()
 
 
-async def _solve(solver: Solver, vertex: Vertex, emit: Emit, failed: list[Vertex]) -> Result:
+async def _solve(solver: Solver, vertex: Vertex, emit: Emit, failed: list[Vertex]) -> VertexResult:
     try:
         return await solver.solve(vertex, emit)
     except asyncio.CancelledError:
@@ -177,8 +187,10 @@ async def _solve(solver: Solver, vertex: Vertex, emit: Emit, failed: list[Vertex
         raise
 
 
-def _inputs_first(last: Vertex) -> list[Vertex]:
-    """All that it needs, each once; no recursion, definitions may be deep."""
+def _sort_inputs_first(last: Vertex) -> list[Vertex]:
+    """Return `last` and all its inputs, each after its own; without recursion, as graphs may be
+    deep.
+    """
     found: dict[Vertex, None] = {}
     pending = [(last, False)]
     while pending:

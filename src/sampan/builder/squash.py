@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.builder.results import State
+from sampan.builder.results import ImageState
 from sampan.builder.workspace import Workspaces
 from sampan.lib import gotime
 from sampan.oci import image_config
@@ -36,8 +36,10 @@ class Squasher:
         self._workspaces = workspaces
         self._images = images
 
-    async def squash(self, state: State, *, onto: State) -> State:
-        """The same files and configuration. Nothing to merge: the state itself."""
+    async def squash(self, state: ImageState, *, onto: ImageState) -> ImageState:
+        """Return an image with one layer for all those of `state` above `onto`; `state` if there
+        are none.
+        """
         image = state.image
         if image is None:
             return state
@@ -46,8 +48,8 @@ class Squasher:
             return state
         return await self._workspaces.workers.run(self._squash, image, onto)
 
-    def _squash(self, image: Image, onto: State) -> State:
-        """Blocks. A stage that is left by a crash has no name, and is removed at start."""
+    def _squash(self, image: Image, onto: ImageState) -> ImageState:
+        """Merge the layers, and store the image. Blocks. A crash leaves nothing that has a name."""
         base = onto.image
         diff_ids = base.spec.rootfs.diff_ids if base is not None else ()
         snapshots, lease = self._workspaces.snapshots, self._workspaces.lease
@@ -75,7 +77,7 @@ class Squasher:
             image.spec,
             created=created,
             rootfs=RootFS(diff_ids=(*diff_ids, digest)),
-            history=_history(image, base, created),
+            history=_make_history(image, base, created),
         )
         squashed = self._images.add(
             image_config.encode(spec),
@@ -84,10 +86,10 @@ class Squasher:
             parent=base.id if base is not None else None,
             built_here=True,
         )
-        return State(squashed)
+        return ImageState(squashed)
 
 
-def _history(image: Image, base: Image | None, created: str) -> tuple[History, ...]:
+def _make_history(image: Image, base: Image | None, created: str) -> tuple[History, ...]:
     kept = len(base.spec.history) if base is not None else 0
     merged = [
         msgspec.structs.replace(entry, empty_layer=True) for entry in image.spec.history[kept:]
@@ -97,7 +99,7 @@ def _history(image: Image, base: Image | None, created: str) -> tuple[History, .
 
 
 def merge(layers: Sequence[Path], into: Path) -> None:
-    """`layers` uppermost first; `into` is an empty directory of the same file system."""
+    """Merge layer directories, the uppermost first, into an empty one on the same file system."""
     _copy_attributes(layers[0], into)
     _merge(layers, into)
 
@@ -108,7 +110,7 @@ def _merge(layers: Sequence[Path], into: Path) -> None:
         if not _is_directory(found[0]):
             os.link(found[0], into / name, follow_symlinks=False)
             continue
-        folders, hidden = _folders(found)
+        folders, hidden = _list_visible(found)
         target = into / name
         target.mkdir()
         _merge(folders, target)
@@ -117,8 +119,8 @@ def _merge(layers: Sequence[Path], into: Path) -> None:
             os.setxattr(target, OPAQUE_XATTR, b"y")
 
 
-def _folders(found: Sequence[Path]) -> tuple[list[Path], bool]:
-    """Those that are seen together, and whether they hide what is below all of them."""
+def _list_visible(found: Sequence[Path]) -> tuple[list[Path], bool]:
+    """Return the folders that show through each other, and whether they hide everything below."""
     folders: list[Path] = []
     for path in found:
         if not _is_directory(path):

@@ -16,26 +16,26 @@ from collections.abc import Callable, Sequence
 
 from sampan.builder import progress
 from sampan.builder.build_spec import BuildSpec
-from sampan.builder.cache_keys import Step
+from sampan.builder.cache_keys import StepPlace
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.lint import (
     LintFailed,
     LintWarning,
-    checks_of,
+    choose_checks,
     lint,
-    warning,
+    make_warning,
 )
-from sampan.builder.dockerfile.rules import Rule
+from sampan.builder.dockerfile.rules import LintRule
 from sampan.builder.dockerfile.source import SourceRange
-from sampan.builder.dockerfile.stages import Places, Stage, parse_trigger
+from sampan.builder.dockerfile.stages import DockerfileStage, StepNumbers, parse_trigger
 from sampan.builder.graph import StepLabel, Vertex
 from sampan.builder.lower.dispatch import lower
-from sampan.builder.lower.scope import GlobalScope, StageScope, platform_arguments
+from sampan.builder.lower.scope import GlobalScope, StageScope, list_platform_arguments
 from sampan.builder.lower.stage import Lowering
-from sampan.builder.ops.source import BaseImages, Context
-from sampan.builder.ops.tools import Parts
+from sampan.builder.ops.source import BaseImages, BuildContext
+from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import BuildEmit, Emit
-from sampan.builder.results import State, state_of
+from sampan.builder.results import ImageState, require_state
 from sampan.builder.solver import Solver
 from sampan.builder.stage_sources import StageEnd, StageSources
 from sampan.errors import InvalidArgument, SampanError
@@ -52,25 +52,26 @@ class NothingBuilt(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Built:
-    """`base` is the state on which the target's FROM put it."""
+class BuiltStage:
+    """The target's image, and the `base` that its FROM names."""
 
-    state: State
-    base: State
+    state: ImageState
+    base: ImageState
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Shared:
-    """What the stages of a build have in common. `begin` solves an input early, `need` builds a
-    stage that nobody planned; `scopes` are those of the stages that have begun, by index."""
+    """The common state of a build's stages. `begin` solves an input early, `need` builds an
+    unplanned stage; `scopes` are those of the stages that have begun, by index.
+    """
 
     spec: BuildSpec
     bases: Sequence[str]
     scope: GlobalScope
     scopes: dict[int, StageScope]
     sources: StageSources
-    places: Places
-    parts: Parts
+    places: StepNumbers
+    parts: StepTools
     solver: Solver
     total: int
     begin: Callable[[Vertex], object]
@@ -80,8 +81,8 @@ class _Shared:
         where = step.where if step.where.first_line else None
         return StepLabel(number, self.total, step.text, self.places.of(step), where)
 
-    def scope_of(self, stage: Stage) -> StageScope:
-        """A new one. The stage's base has to be built: its ARGs go on."""
+    def open_scope(self, stage: DockerfileStage) -> StageScope:
+        """Return a new scope for a stage, with the ARGs of its base stage, which must be built."""
         below = self.spec.dockerfile.find_earlier(self.bases[stage.index], stage.index)
         found = None if below is None else self.scopes.get(below.index)
         scope = StageScope(self.scope) if found is None else found.for_child()
@@ -89,23 +90,23 @@ class _Shared:
         return scope
 
 
-def lint_found(found: LintWarning) -> progress.LintFound:
+def make_lint_event(found: LintWarning) -> progress.LintFound:
     rule = found.rule
     return progress.LintFound(rule.name, found.message, rule.description, found.where)
 
 
 class StageBuilds:
-    """One build's. `emit` gets what is told outside of stages."""
+    """Builds the stages of one build. `emit` gets the events outside of stages."""
 
     def __init__(
         self,
         *,
         spec: BuildSpec,
         target: int,
-        parts: Parts,
+        parts: StepTools,
         solver: Solver,
         base_images: BaseImages,
-        context: Context,
+        context: BuildContext,
         emit: BuildEmit,
     ) -> None:
         self._spec = spec
@@ -116,7 +117,7 @@ class StageBuilds:
         self._emit = emit
         self._scope = GlobalScope(
             given=spec.build_args,
-            values=platform_arguments(parts.platform, host_platform(), spec.target),
+            values=list_platform_arguments(parts.platform, host_platform(), spec.target),
             escape=self._file.escape,
         )
         self._sources = StageSources(spec, self._scope, base_images, context)
@@ -125,21 +126,21 @@ class StageBuilds:
         self._shared: _Shared | None = None
         self._failure: Exception | None = None
 
-    async def build(self) -> Built:
-        """The target's image. Raises what went wrong first."""
+    async def build(self) -> BuiltStage:
+        """Build the needed stages, and return the target's image. Raises the first failure."""
         self._lint()
         builds = self._plan()
         try:
             async with self._group as group:
                 for build in builds:
-                    group.create_task(self._one(build))
+                    group.create_task(self._build_stage(build))
         except BaseExceptionGroup:
             if self._failure is None:
                 raise
         if self._failure is not None:
             raise self._failure
         target = builds[-1]
-        return Built(state=self._sources.ends[self._target].state.result(), base=target.base)
+        return BuiltStage(state=self._sources.ends[self._target].state.result(), base=target.base)
 
     def _lint(self) -> None:
         spec = self._spec
@@ -147,21 +148,21 @@ class StageBuilds:
         syntax = given or self._file.directives.get("syntax", "")
         if syntax and not _OWN_SYNTAX.match(syntax):
             text = f"[Warning] the syntax {syntax} is not used: the built-in one is"
-            self._emit(progress.Notice(text, is_warning=True))
+            self._emit(progress.UserNotice(text, is_warning=True))
         linted = lint(self._file, spec.build_args, excluded=spec.excluded)
         for one in linted.warnings:
-            self._emit(lint_found(one))
+            self._emit(make_lint_event(one))
         if linted.warnings and linted.is_error:
             raise LintFailed(linted)
 
     def _plan(self) -> list["_StageBuild"]:
-        """In the order of the file; the target is last."""
+        """Return the builds of the needed stages, in the order of the file; the target is last."""
         # Which stages are needed depends on base names, and these on the global ARGs.
         for arg in self._file.global_args:
             self._scope.declare(arg)
         bases = self._sources.base_names()
         stages = self._file.needed(self._target, bases)
-        labels = self._request_labels()
+        labels = self._list_request_labels()
         sizes = [1 + len(stage.instructions) for stage in stages]
         number = len(self._file.global_args)
         shared = _Shared(
@@ -170,7 +171,7 @@ class StageBuilds:
             scope=self._scope,
             scopes={},
             sources=self._sources,
-            places=Places(self._file, bases),
+            places=StepNumbers(self._file, bases),
             parts=self._parts,
             solver=self._solver,
             total=number + sum(sizes) + len(labels),
@@ -200,12 +201,13 @@ class StageBuilds:
             self._shared = replace(self._shared, total=total)
             emit = self._emit.stage(stage.index)
             build = _StageBuild(self._shared, stage, emit, number=number, labels=())
-            self._group.create_task(self._one(build))
+            self._group.create_task(self._build_stage(build))
 
     def _begin(self, vertex: Vertex) -> None:
         self._group.create_task(self._solver.begin(vertex))
 
-    async def _one(self, build: "_StageBuild") -> None:
+    async def _build_stage(self, build: "_StageBuild") -> None:
+        """Build one stage, and hand its result or its failure to those that wait for it."""
         end = self._sources.ends[build.stage.index].state
         try:
             state = await build.run()
@@ -222,8 +224,8 @@ class StageBuilds:
         build.emit(progress.StageFinished(state.identity))
         end.set_result(state)
 
-    def _request_labels(self) -> tuple[kinds.Label, ...]:
-        """--label: one more LABEL each, at the end of the target."""
+    def _list_request_labels(self) -> tuple[kinds.Label, ...]:
+        """Return a LABEL instruction for each --label; they end the target stage."""
         return tuple(
             kinds.Label(
                 text=f"LABEL {name}={value}",
@@ -241,7 +243,7 @@ class _StageBuild:
     def __init__(
         self,
         shared: _Shared,
-        stage: Stage,
+        stage: DockerfileStage,
         emit: Emit,
         *,
         number: int,
@@ -249,65 +251,68 @@ class _StageBuild:
     ) -> None:
         self.stage = stage
         self.emit = emit
-        self.base = State()
+        self.base = ImageState()
         self._shared = shared
         self._number = number
         self._instructions = (*stage.instructions, *labels)
-        self._steps: list[Step] = []  # of the chain's vertices
+        self._steps: list[StepPlace] = []  # of the chain's vertices
 
-    async def run(self) -> State:
+    async def run(self) -> ImageState:
+        """Resolve the base, lower all instructions, and solve them in order; return the last
+        image.
+        """
         shared, stage = self._shared, self.stage
-        self.emit(self._label(stage.base).started())
+        self.emit(self._count_step(stage.base).started())
         base = shared.sources.base(stage)
-        self.base = state = state_of(await shared.solver.solve(base, self.emit))
+        self.base = state = require_state(await shared.solver.solve(base, self.emit))
         self._check_platform(stage, state)
         lowering = Lowering(
             base,
             state.config,
             author=state.author,
-            scope=shared.scope_of(stage),
+            scope=shared.open_scope(stage),
             parts=shared.parts,
             escape=shared.spec.dockerfile.escape,
         )
         if not self._lower_triggers(lowering, state.config.OnBuild or ()):
             self.emit(progress.StepResult(state.identity))
         for instruction in self._instructions:
-            lowering.label = self._label(instruction)
+            lowering.label = self._count_step(instruction)
             self._lower(lowering, instruction)
             await asyncio.sleep(0)  # a long stage leaves others their turns
         for other in {other: None for vertex in lowering.chain for other in vertex.inputs[1:]}:
             shared.begin(other)
         for vertex, step in zip(lowering.chain, self._steps, strict=True):
             result = await shared.solver.solve(
-                vertex, self.emit, step, use_cache=self._uses_cache()
+                vertex, self.emit, step, use_cache=self._can_use_cache()
             )
-            state = state_of(result)
+            state = require_state(result)
         if state.image is None:
             raise NothingBuilt
         return state
 
-    def _warn(self, rule: Rule, where: SourceRange, *facts: object) -> None:
-        """A rule that only the build can judge."""
-        checks = checks_of(self._shared.spec.dockerfile, self._shared.spec.build_args)
+    def _warn(self, rule: LintRule, where: SourceRange, *facts: object) -> None:
+        """Report a violation of a rule that only a build can judge, if the rule is chosen."""
+        checks = choose_checks(self._shared.spec.dockerfile, self._shared.spec.build_args)
         if checks.wants(rule):
-            self.emit(lint_found(warning(rule, where, *facts)))
+            self.emit(make_lint_event(make_warning(rule, where, *facts)))
 
-    def _check_platform(self, stage: Stage, state: State) -> None:
-        """Only where nothing but the build's own platform was asked for."""
+    def _check_platform(self, stage: DockerfileStage, state: ImageState) -> None:
+        """Warn if the base image is for another platform, unless FROM asked for one."""
         image = state.image
         if image is None or stage.base.platform or not image.spec.architecture:
             return
         found, expected = image.spec.platform, self._shared.parts.platform
         if (found.os, found.architecture) != (expected.os, expected.architecture):
             name = self._shared.bases[stage.index]
-            rule = Rule.InvalidBaseImagePlatform
+            rule = LintRule.InvalidBaseImagePlatform
             self._warn(rule, stage.base.where, name, found, expected)
 
-    def _uses_cache(self) -> bool:
+    def _can_use_cache(self) -> bool:
         names = {self.stage.name, str(self.stage.index)}
         return not names & self._shared.spec.no_cache_stages
 
-    def _label(self, instruction: kinds.Instruction) -> StepLabel:
+    def _count_step(self, instruction: kinds.Instruction) -> StepLabel:
         self._number += 1
         return self._shared.label(self._number, instruction)
 
@@ -330,8 +335,8 @@ class _StageBuild:
             raise
         for name, near in lowering.take_undefined():
             if instruction.where.first_line:
-                self._warn(Rule.UndefinedVar, instruction.where, name, near)
-        step = Step(
+                self._warn(LintRule.UndefinedVar, instruction.where, name, near)
+        step = StepPlace(
             build=f"{shared.spec.name}\0{shared.spec.filename}",
             stage=self.stage.name or str(index),
             index=len(self._steps),
@@ -342,7 +347,7 @@ class _StageBuild:
         self._steps += [step] * (len(lowering.chain) - len(self._steps))
 
     def _lower_triggers(self, lowering: Lowering, triggers: Sequence[str]) -> bool:
-        """ONBUILD of the base: no step lines, and one result for all of them."""
+        """Lower the base's ONBUILD triggers, without step lines; return whether there were any."""
         if triggers:
             self.emit(progress.Triggers(len(triggers)))
         for number, trigger in enumerate(triggers, 1):

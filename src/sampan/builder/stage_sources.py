@@ -1,4 +1,4 @@
-"""What FROM, COPY --from and RUN --mount=from= name: stages, named contexts, images, the context.
+"""Resolves the names in FROM, COPY --from and RUN --mount=from=: stages, contexts, images.
 
 One of each build. Every image and every stage is one vertex, however often it is named.
 """
@@ -7,8 +7,8 @@ import asyncio
 from collections.abc import Sequence
 
 from sampan.builder.build_spec import BuildSpec
-from sampan.builder.cache_keys import Key
-from sampan.builder.dockerfile.stages import Stage
+from sampan.builder.cache_keys import CacheKey
+from sampan.builder.dockerfile.stages import DockerfileStage
 from sampan.builder.graph import Vertex
 from sampan.builder.lower.scope import GlobalScope
 from sampan.builder.named import (
@@ -22,13 +22,13 @@ from sampan.builder.named import (
 from sampan.builder.ops.source import (
     BadFrom,
     BaseImages,
-    Context,
+    BuildContext,
     ContextSource,
     ImageSource,
     ScratchSource,
 )
 from sampan.builder.progress import Emit
-from sampan.builder.results import Result, State
+from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import InvalidArgument
 from sampan.oci.platform import Platform, parse_platform
 
@@ -41,16 +41,15 @@ class BlankBase(InvalidArgument):
 
 
 class StageEnd:
-    """What another stage comes to: an operation that waits. Cancelled when that stage fails, for
-    its failure is told there."""
+    """An operation that waits for another stage's result. It is cancelled if that stage fails."""
 
     def __init__(self) -> None:
-        self.state: asyncio.Future[State] = asyncio.get_running_loop().create_future()
+        self.state: asyncio.Future[ImageState] = asyncio.get_running_loop().create_future()
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         return None
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         return await asyncio.shield(self.state)
 
 
@@ -58,7 +57,7 @@ class StageSources:
     """`scope` has the global ARGs, declared before any of the methods is called."""
 
     def __init__(
-        self, spec: BuildSpec, scope: GlobalScope, base_images: BaseImages, context: Context
+        self, spec: BuildSpec, scope: GlobalScope, base_images: BaseImages, context: BuildContext
     ) -> None:
         self._spec = spec
         self._file = spec.dockerfile
@@ -72,7 +71,7 @@ class StageSources:
         self._ends = [Vertex(op, shows_result=False) for op in self.ends]
 
     def base_names(self) -> list[str]:
-        """Of all stages, expanded; empty where that isn't possible."""
+        """Return the expanded base names of all stages, "" for one that can't be expanded."""
         names = []
         for stage in self._file.stages:
             try:
@@ -81,7 +80,8 @@ class StageSources:
                 names.append("")  # told when the stage turns out to be needed
         return names
 
-    def base(self, stage: Stage) -> Vertex:
+    def base(self, stage: DockerfileStage) -> Vertex:
+        """Return the vertex that a stage's FROM names. Raises BlankBase, FilesAsBase."""
         name = self._scope.expand(stage.base.base)
         if not name:
             raise BlankBase(stage.base.base)
@@ -89,7 +89,7 @@ class StageSources:
         if isinstance(named, NamedFiles):
             raise FilesAsBase(name)
         if named is not None:
-            return self._meant(named)
+            return self._lower_named(named)
         earlier = self._file.find_earlier(name, stage.index)
         if earlier is not None:
             return self._ends[earlier.index]
@@ -99,10 +99,10 @@ class StageSources:
         if stage.base.platform:
             text = self._scope.expand(stage.base.platform)
             platform = parse_platform(text) if text else platform
-        return self._image(name, platform)
+        return self._get_image(name, platform)
 
-    def _image(self, name: str, platform: Platform | None, *, flag: bool = False) -> Vertex:
-        """One vertex for each image, however often it is named."""
+    def _get_image(self, name: str, platform: Platform | None, *, flag: bool = False) -> Vertex:
+        """Return the one vertex of an image; `flag` says that --from names it."""
         key = f"{name} {platform or ''} {flag}"
         if key not in self._images:
             source = ImageSource(
@@ -115,25 +115,25 @@ class StageSources:
             self._images[key] = Vertex(source, shows_result=False)
         return self._images[key]
 
-    def _meant(self, named: Named, *, whole: bool = True) -> Vertex:
+    def _lower_named(self, named: Named, *, whole: bool = True) -> Vertex:
         match named:
             case NamedImage():
-                return self._image(named.reference, self._spec.platform)
+                return self._get_image(named.reference, self._spec.platform)
             case NamedFiles():
                 return Vertex(ContextSource(named.context, whole=whole), shows_result=False)
             case _:
                 return Vertex(KnownState(named.state), shows_result=False)
 
     def source(self, name: str, before: int, *, triggered: bool) -> Vertex:
-        """What COPY --from and RUN --mount=from= name; the context when they name nothing."""
+        """Return the vertex that --from=name means in the stage `before`; for "" the context."""
         if not name:
             return self._whole_context if triggered else self._context
         named = self._named.find(name)
         if named is not None:
-            return self._meant(named, whole=triggered)
+            return self._lower_named(named, whole=triggered)
         earlier = self._file.find_source(name, before)
         if earlier is not None:
             return self._ends[earlier.index]
         if name.isdecimal():
             raise BadFrom(name, "index out of bounds")
-        return self._image(name, self._spec.platform, flag=True)
+        return self._get_image(name, self._spec.platform, flag=True)

@@ -1,4 +1,4 @@
-"""What `RUN --mount` brings into one step, from the sources to paths that can be bound.
+"""Prepares the mounts of `RUN --mount` for one step, as paths that can be bound.
 
     async with prepared(planned, sources, ...) as ready:
         ready.mounts       for the executor: each source is a path that no step can change
@@ -29,8 +29,8 @@ from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
 from sampan.builder.executor import StepMount
 from sampan.builder.given_secrets import Lent
 from sampan.builder.placing import lay_out
-from sampan.builder.results import Files, Result, State, state_of
-from sampan.builder.trees import Tree, resolve
+from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
+from sampan.builder.trees import FileTree, resolve
 from sampan.builder.workspace import Workspace, Workspaces
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.cleanup import shielded
@@ -64,8 +64,9 @@ class SourceNotThere(InvalidArgument):
 
 @dataclass(frozen=True, slots=True)
 class PlannedMount:
-    """`mount.target` is absolute; `source` is the number of the vertex input it reads, 0: none.
-    What the step leaves in a mount with an `output` is a result of its own, under that number."""
+    """`mount.target` is absolute; `source` is the number of the vertex input it reads, 0 for none.
+    With an `output`, the mount's content after the step is the result of that number.
+    """
 
     mount: RunMount
     source: int = 0
@@ -74,10 +75,10 @@ class PlannedMount:
 
 @dataclass(frozen=True, slots=True)
 class KeptMount:
-    """The file system of a mount whose content is a result: `state`, and what was changed in it."""
+    """A mount whose content is a result: its `state` before the step, and its workspace."""
 
     output: int
-    state: State
+    state: ImageState
     work: Workspace
 
 
@@ -87,11 +88,13 @@ class ReadyMounts:
     env: dict[str, str] = field(default_factory=dict)
     kept: list[KeptMount] = field(default_factory=list)
     caches: dict[str, Path] = field(default_factory=dict)  # those that the step holds, by key
-    written: dict[str, tuple[State, Workspace]] = field(default_factory=dict)  # by their targets
+    written: dict[str, tuple[ImageState, Workspace]] = field(
+        default_factory=dict
+    )  # by their targets
 
 
-def find_source(tree: Tree, path: str) -> tuple[str, bool]:
-    """Where a mount's source lies, links followed inside the tree, and whether it is a directory.
+def find_source(tree: FileTree, path: str) -> tuple[str, bool]:
+    """Return the resolved path of a mount's source, and whether it is a directory.
 
     Raises SourceNotThere.
     """
@@ -120,27 +123,30 @@ class StepMounts:
 
     @asynccontextmanager
     async def prepared(
-        self, planned: Sequence[PlannedMount], inputs: Sequence[Result]
+        self, planned: Sequence[PlannedMount], inputs: Sequence[VertexResult]
     ) -> AsyncIterator[ReadyMounts]:
-        """Raises what a source or a secret lacks."""
+        """Yield a step's mounts and variables; unmount and release everything at the end.
+
+        Raises SourceNotThere, SecretMissing, AgentMissing.
+        """
         ready = ReadyMounts()
         if not planned:
             yield ready
             return
         async with AsyncExitStack() as stack:
-            own = await self._own_directory(stack)
+            own = await self._mount_tmpfs(stack)
             for number, one in enumerate(sorted(planned, key=_rank)):
                 source = inputs[one.source] if one.source else None
                 if one.output is not None:
-                    found = await self._kept(ready, one, source, own / str(number), stack)
+                    found = await self._prepare_output(ready, one, source, own / str(number), stack)
                     ready.mounts.append(found)
                     continue
                 await self._add(ready, one.mount, source, own / str(number), stack)
             ready.mounts.sort(key=lambda mount: mount.target.count("/"))
             yield ready
 
-    async def _own_directory(self, stack: AsyncExitStack) -> Path:
-        path = await self._scratch_directory("mounts-", stack)
+    async def _mount_tmpfs(self, stack: AsyncExitStack) -> Path:
+        path = await self._make_scratch("mounts-", stack)
 
         async def leave() -> None:
             await self._workers.run(mounts.unmount_below, path)
@@ -150,7 +156,7 @@ class StepMounts:
         await self._workers.run(mounts.mount_one, _OWN_FS, path)
         return path
 
-    async def _scratch_directory(self, prefix: str, stack: AsyncExitStack) -> Path:
+    async def _make_scratch(self, prefix: str, stack: AsyncExitStack) -> Path:
         scratch = self._workspaces.scratch
         path = Path(await self._workers.run(tempfile.mkdtemp, prefix=prefix, dir=scratch))
         stack.push_async_callback(
@@ -162,15 +168,15 @@ class StepMounts:
         self,
         ready: ReadyMounts,
         mount: RunMount,
-        source: Result | None,
+        source: VertexResult | None,
         own: Path,
         stack: AsyncExitStack,
     ) -> None:
-        """`own` is a name in the step's tmpfs for this mount."""
+        """Prepare one mount and add it to `ready`; `own` is its name in the step's tmpfs."""
         found: StepMount | None
         match mount.kind:
             case MountKind.BIND:
-                path = await self._bound(ready, mount, source, own, stack)
+                path = await self._prepare_bind(ready, mount, source, own, stack)
                 found = StepMount(
                     target=mount.target,
                     source=path,
@@ -178,46 +184,46 @@ class StepMounts:
                     shifted=not _is_plain(mount, source),
                 )
             case MountKind.CACHE:
-                path = await self._cache(ready, mount, source, own, stack)
+                path = await self._acquire_cache(ready, mount, source, own, stack)
                 found = StepMount(target=mount.target, source=path, readonly=mount.readonly)
             case MountKind.TMPFS:
                 found = StepMount(target=mount.target, size_bytes=mount.size_bytes)
             case MountKind.SECRET:
-                found = await self._secret(ready, mount, own)
+                found = await self._prepare_secret(ready, mount, own)
             case MountKind.SSH:
-                found = await self._agent(ready, mount)
+                found = await self._prepare_agent(ready, mount)
         if found is not None:
             ready.mounts.append(found)
 
     # --- bind -------------------------------------------------------------------------------
 
-    async def _kept(
+    async def _prepare_output(
         self,
         ready: ReadyMounts,
         planned: PlannedMount,
-        source: Result | None,
+        source: VertexResult | None,
         own: Path,
         stack: AsyncExitStack,
     ) -> StepMount:
         assert planned.output is not None
-        mount, state = planned.mount, State() if source is None else state_of(source)
+        mount, state = planned.mount, ImageState() if source is None else require_state(source)
         work = await stack.enter_async_context(self._workspaces.writable(state, shown=True))
         ready.kept.append(KeptMount(planned.output, state, work))
         ready.written[mount.target] = state, work
         path = await self._workers.run(_hold, work.path, mount.source, own)
         return StepMount(target=mount.target, source=path, readonly=mount.readonly, shifted=True)
 
-    async def _bound(
+    async def _prepare_bind(
         self,
         ready: ReadyMounts,
         mount: RunMount,
-        source: Result | None,
+        source: VertexResult | None,
         own: Path,
         stack: AsyncExitStack,
     ) -> Path:
-        if isinstance(source, Files):
-            return await self._laid_out(mount, source.tree, stack)
-        state = State() if source is None else state_of(source)
+        if isinstance(source, SourceFiles):
+            return await self._copy_context(mount, source.tree, stack)
+        state = ImageState() if source is None else require_state(source)
         if mount.readonly:
             tree = await stack.enter_async_context(self._workspaces.readable(state, shown=True))
             root = tree.root
@@ -227,9 +233,9 @@ class StepMounts:
             ready.written[mount.target] = state, work
         return await self._workers.run(_hold, root, mount.source, own)
 
-    async def _laid_out(self, mount: RunMount, tree: Tree, stack: AsyncExitStack) -> Path:
-        """Files of the context as a directory. Each step has its own: it may write to it."""
-        folder = await self._scratch_directory("bind-", stack)
+    async def _copy_context(self, mount: RunMount, tree: FileTree, stack: AsyncExitStack) -> Path:
+        """Copy files of the context into a directory of this step, which it may write to."""
+        folder = await self._make_scratch("bind-", stack)
 
         def work() -> Path:
             path, _ = find_source(tree, mount.source)
@@ -239,15 +245,15 @@ class StepMounts:
 
     # --- cache ------------------------------------------------------------------------------
 
-    async def _cache(
+    async def _acquire_cache(
         self,
         ready: ReadyMounts,
         mount: RunMount,
-        source: Result | None,
+        source: VertexResult | None,
         own: Path,
         stack: AsyncExitStack,
     ) -> Path:
-        """A step may have one cache at two places: it would wait for itself."""
+        """Hold a cache for the step, once even if it has two targets; return the path to bind."""
         wish = CacheWish(
             id=mount.id,
             namespace=self._namespace,
@@ -258,7 +264,7 @@ class StepMounts:
         fill = None
         if source is not None:
             # A cache that begins with files of an image is another one when these files change.
-            origin = state_of(source)
+            origin = require_state(source)
             wish = replace(wish, origin=origin.identity)
             tree = await stack.enter_async_context(self._workspaces.readable(origin))
 
@@ -275,7 +281,9 @@ class StepMounts:
 
     # --- what the client lends --------------------------------------------------------------
 
-    async def _secret(self, ready: ReadyMounts, mount: RunMount, own: Path) -> StepMount | None:
+    async def _prepare_secret(
+        self, ready: ReadyMounts, mount: RunMount, own: Path
+    ) -> StepMount | None:
         value = await self._lent.secrets.get(mount.id)
         if value is None:
             if mount.required:
@@ -291,7 +299,7 @@ class StepMounts:
         await self._workers.run(self._give, own, mount, 0o400)
         return StepMount(target=mount.target, source=own, readonly=True, guarded=True, shifted=True)
 
-    async def _agent(self, ready: ReadyMounts, mount: RunMount) -> StepMount | None:
+    async def _prepare_agent(self, ready: ReadyMounts, mount: RunMount) -> StepMount | None:
         socket = await self._lent.ssh.open(mount.id)
         if socket is None:
             if mount.required:
@@ -302,6 +310,7 @@ class StepMounts:
         return StepMount(target=mount.target, source=socket, guarded=True, shifted=True)
 
     def _give(self, path: Path, mount: RunMount, mode: int) -> None:
+        """Set the owner and mode that the mount asks for; `mode` is the default."""
         owner, ids = (mount.uid or 0, mount.gid or 0), self._workspaces.ids
         os.chown(path, *(ids.outside(*owner) if ids else owner))
         path.chmod(mode if mount.mode is None else mount.mode & 0o7777)
@@ -314,15 +323,15 @@ def _rank(planned: PlannedMount) -> tuple[bool, str]:
     return is_cache, planned.mount.id if is_cache else ""
 
 
-def _is_plain(mount: RunMount, source: Result | None) -> bool:
-    """Whether what a bind shows is a directory and no mount of layers."""
-    if isinstance(source, Files):
+def _is_plain(mount: RunMount, source: VertexResult | None) -> bool:
+    """Return whether a bind shows a plain directory, rather than mounted layers."""
+    if isinstance(source, SourceFiles):
         return True
-    return mount.readonly and (source is None or state_of(source).chain_id is None)
+    return mount.readonly and (source is None or require_state(source).chain_id is None)
 
 
 def _hold(root: Path, path: str, own: Path) -> Path:
-    """Bind what is at `path` inside `root` at `own`: nobody can put something else there."""
+    """Bind `path` inside `root` at `own`, so that nobody can swap it; return the path to use."""
     if not path.strip("/"):
         return root
     try:

@@ -14,27 +14,27 @@ from sampan.lib.tarstream import Entry, Kind
 _LINK_LIMIT = 255  # as Go's filepath.EvalSymlinks
 
 
-class Tree(Protocol):
-    """Blocking; entries' names are their paths."""
+class FileTree(Protocol):
+    """A tree of files whose entries are named by their paths. All methods block."""
 
     def find(self, path: str) -> Entry | None:
-        """What is at `path`, links not followed anywhere."""
+        """Return the entry at `path`, without following any link; None if there is none."""
         ...
 
     def names(self, path: str) -> list[str]:
-        """What a directory holds, sorted."""
+        """Return the names in a directory, sorted."""
         ...
 
     def digest(self, entry: Entry) -> str:
-        """sha256 of a regular file's content, hexadecimal."""
+        """Return the sha256 of a regular file's content, in hexadecimal."""
         ...
 
     def data(self, entry: Entry) -> Iterator[bytes | memoryview]:
-        """A regular file's content, in pieces."""
+        """Yield a regular file's content in pieces."""
         ...
 
     def inode(self, entry: Entry) -> Hashable | None:
-        """The same for all hard links of a regular file; None if it has one name only."""
+        """Return a value that all hard links of a file share; None if it has only one name."""
         ...
 
 
@@ -44,15 +44,15 @@ class LinkLoop(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ResolvedEntry:
     """`path` has all links resolved."""
 
     path: str
     entry: Entry
 
 
-def resolve(tree: Tree, path: str) -> Found | None:
-    """Follow links inside the tree, the last component too."""
+def resolve(tree: FileTree, path: str) -> ResolvedEntry | None:
+    """Follow the links in `path` inside the tree, the last one too; None if nothing is there."""
     done: list[str] = []
     rest = path.split("/")[::-1]
     links = 0
@@ -78,13 +78,15 @@ def resolve(tree: Tree, path: str) -> Found | None:
         rest.extend(entry.link.split("/")[::-1])
     final = "/".join(done)
     entry = tree.find(final)
-    return None if entry is None else Found(final, entry)
+    return None if entry is None else ResolvedEntry(final, entry)
 
 
-def walk(tree: Tree, path: str, closed: Container[str] = ()) -> Iterable[Entry]:
-    """Everything below a directory, parents first, sorted within each; links aren't followed.
-    What is in a `closed` directory is left out: whoever is given one may close it then."""
-    pending = [iter(_below(tree, path))]  # no recursion: images can nest deeply
+def walk(tree: FileTree, path: str, closed: Container[str] = ()) -> Iterable[Entry]:
+    """Yield all entries below a directory, parents first and sorted; links aren't followed.
+
+    The contents of directories in `closed` are skipped; the caller may add one when it is yielded.
+    """
+    pending = [iter(_list_children(tree, path))]  # no recursion: images can nest deeply
     while pending:
         name = next(pending[-1], None)
         if name is None:
@@ -95,10 +97,10 @@ def walk(tree: Tree, path: str, closed: Container[str] = ()) -> Iterable[Entry]:
             continue
         yield entry
         if entry.kind is Kind.DIRECTORY and name not in closed:
-            pending.append(iter(_below(tree, name)))
+            pending.append(iter(_list_children(tree, name)))
 
 
-def _below(tree: Tree, path: str) -> list[str]:
+def _list_children(tree: FileTree, path: str) -> list[str]:
     return [f"{path}/{name}" if path else name for name in tree.names(path)]
 
 

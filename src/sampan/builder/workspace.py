@@ -1,4 +1,4 @@
-"""The file system of a step: a writable snapshot over a state, mounted, and what became of it.
+"""The file system of a step: a mounted, writable snapshot over a state, which can become a layer.
 
     async with workspaces.writable(state) as work:
         ... change things below work.path ...
@@ -25,10 +25,10 @@ from functools import partial
 from pathlib import Path
 
 from sampan.builder.directory import DirectoryTree
-from sampan.builder.exporters import NewLayer, next_chain
+from sampan.builder.exporters import NewLayer, extend_chain
 from sampan.builder.newfolders import NewFolders
-from sampan.builder.results import Files, Result, State, state_of
-from sampan.builder.trees import Tree
+from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
+from sampan.builder.trees import FileTree
 from sampan.lib.cleanup import shielded
 from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import random_id
@@ -48,7 +48,7 @@ from sampan.store.snapshots import SnapshotKey, SnapshotNotFound, Snapshotter
 from sampan.store.unpack import Unpacker
 
 
-def new_key() -> SnapshotKey:
+def make_snapshot_key() -> SnapshotKey:
     return SnapshotKey(f"build-{random_id()}")
 
 
@@ -58,7 +58,7 @@ class Workspace:
     def __init__(
         self,
         owner: "Workspaces",
-        state: State,
+        state: ImageState,
         path: Path,
         *,
         key: SnapshotKey | None = None,
@@ -69,17 +69,19 @@ class Workspace:
         self._owner = owner
         self._state = state
         self.path = path
-        self.key = key or new_key()
+        self.key = key or make_snapshot_key()
         self._committed = False
         self._below: tuple[str, ...] = ()
         self._stubs: list[str] = []
 
     async def commit(self, later: NewFolders | None = None) -> NewLayer | None:
-        """`later` are folders here that wait for their files."""
+        """Unmount the snapshot and make it a layer; None if nothing changed. `later` is filled
+        first.
+        """
         return await self._owner.workers.run(self._commit, later)
 
     def set_aside(self) -> None:
-        """Leave the snapshot as it is: it is somebody else's from now on."""
+        """Unmount the snapshot and keep it; somebody else has to remove it."""
         mounts.unmount(self.path, lazy=True)
         self._committed = True
 
@@ -88,15 +90,14 @@ class Workspace:
         self._mount(below)
 
     def acting(self) -> AbstractContextManager[None]:
-        """For what the calling thread makes below `path`."""
+        """Return a context in which the calling thread creates files as the step's root user."""
         return acting_as(self._ids.root if self._ids else None)
 
     def add_mount_points(self, points: Sequence[tuple[str, bool]]) -> None:
-        """Before anything runs here: have (path, is it a directory) of each mount.
+        """Make the missing mount points, given as (path, is it a directory), before anything runs.
 
-        What is missing is put under the image's layers, like the runtime's own mount points. What
-        a layer hides there (it removed the folder) is made in the step's layer, and goes away with
-        `commit` as long as it is empty.
+        They are put under the image's layers. One that a layer hides there is made in the step's
+        layer, and `commit` removes it if it is still empty.
         """
         with self.acting():
             self._add_mount_points(points)
@@ -149,7 +150,7 @@ class Workspace:
             digest = writer.digest
             self._owner.lease.add_content(digest)
             info = writer.commit()
-        name = next_chain(self._state, digest)
+        name = extend_chain(self._state, digest)
         self._owner.lease.add_snapshot(SnapshotKey(name))
         snapshots.commit(self.key, name)
         self._committed = True
@@ -163,7 +164,7 @@ def _exists(root: Path, path: str) -> bool:
 
 
 def _make_stub(root: Path, path: str, *, is_directory: bool) -> list[str]:
-    """Returns the paths that were made, relative, outermost first."""
+    """Make a mount point; return the relative paths that were made, outermost first."""
     parts = resolve_beneath(root, path).relative_to(root).parts
     paths = ["/".join(parts[: length + 1]) for length in range(len(parts))]
     made = [one for one in paths if not os.path.lexists(root / one)]
@@ -172,8 +173,10 @@ def _make_stub(root: Path, path: str, *, is_directory: bool) -> list[str]:
 
 
 def _remove_stubs(upper: Path, made: Sequence[str]) -> None:
-    """Innermost first, and only what is still empty. The step may have put links in place of
-    folders: each name is looked up without following any (CVE-2024-23652)."""
+    """Remove the mount points that are still empty, innermost first.
+
+    The step may have put links in place of folders, so none is followed (CVE-2024-23652).
+    """
     for path in reversed(made):
         folder, _, name = path.rpartition("/")
         try:
@@ -206,8 +209,11 @@ def _open_folder(root: Path, path: str) -> int:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Workspaces:
-    """Makes workspaces for one build, below its scratch directory. No file of a layer is younger
-    than `epoch_ns`."""
+    """Makes the workspaces of one build, below `scratch`.
+
+    No file of a layer is younger than `epoch_ns`. `keep` takes over the snapshots of failed
+    programs; with None they are removed.
+    """
 
     snapshots: Snapshotter
     content: ContentStore
@@ -222,27 +228,29 @@ class Workspaces:
 
     @property
     def ids(self) -> IdMap | None:
-        """Of the user namespace that steps run in."""
+        """The id mapping of the user namespace that steps run in, if there is one."""
         return self.snapshots.shifted_ids
 
     @asynccontextmanager
     async def writable(
-        self, state: State, *, runs: bool = False, shown: bool = False
+        self, state: ImageState, *, runs: bool = False, shown: bool = False
     ) -> AsyncIterator[Workspace]:
-        """`runs`: a container will run in it; `shown`: one will see it."""
+        """Mount a new snapshot over `state`. `runs`: it is a container's root; `shown`: one will
+        see it.
+        """
         path = Path(await self.workers.run(tempfile.mkdtemp, prefix="rootfs-", dir=self.scratch))
         work = Workspace(self, state, path, ids=self.ids if runs or shown else None)
         try:
-            below = (str(await self.workers.run(self._scaffolding)),) if runs else ()
+            below = (str(await self.workers.run(self._ensure_scaffold)),) if runs else ()
             await self.workers.run(work.open, below)
             yield work
         finally:
             await self._put_away(path, work.close)
 
     @asynccontextmanager
-    async def stacked(self, state: State) -> AsyncIterator[Workspace]:
-        """A layer to be put over `state`, made without seeing it: the root begins empty."""
-        key = new_key()
+    async def stacked(self, state: ImageState) -> AsyncIterator[Workspace]:
+        """Yield an empty directory for a layer that is put over `state` without seeing it."""
+        key = make_snapshot_key()
         try:
             await self.workers.run(self.snapshots.prepare, key, state.chain_id)
             path = await self.workers.run(self.snapshots.upper, key)
@@ -251,20 +259,20 @@ class Workspaces:
             await shielded(lambda: self.workers.run(self._forget, key), what="build workspace")
 
     def _forget(self, key: SnapshotKey) -> None:
-        """A committed snapshot has another name by now."""
+        """Remove a snapshot, unless it was committed under another name."""
         with suppress(SnapshotNotFound):
             self.snapshots.remove(key)
 
     def adopt(self, key: SnapshotKey, path: Path) -> None:
-        """Files of this build's scratch directory as a snapshot, at /files. Blocks."""
+        """Move files of the scratch directory into a new snapshot, at /files. Blocks."""
         self.snapshots.prepare(key, None)
         shutil.move(path, self.snapshots.upper(key) / "files")
 
-    async def restack(self, state: State, layer: LocalLayer) -> NewLayer:
-        """A finished layer, put over `state`. Raises NotFound if its blob isn't here any more."""
+    async def restack(self, state: ImageState, layer: LocalLayer) -> NewLayer:
+        """Put a finished layer over `state`. Raises NotFound if its blob is gone."""
         return await self.workers.run(self._restack, state, layer)
 
-    def _restack(self, state: State, layer: LocalLayer) -> NewLayer:
+    def _restack(self, state: ImageState, layer: LocalLayer) -> NewLayer:
         self.lease.add_content(layer.blob.digest)
         image = state.image
         diff_ids = image.spec.rootfs.diff_ids if image is not None else ()
@@ -272,29 +280,29 @@ class Workspaces:
         self.unpacker.ensure_unpacked(
             (*diff_ids, layer.diff_id), (*below, layer.blob), lease=self.lease
         )
-        size_bytes = self.snapshots.usage(next_chain(state, layer.diff_id)).size_bytes
+        size_bytes = self.snapshots.usage(extend_chain(state, layer.diff_id)).size_bytes
         return NewLayer(layer.diff_id, layer.blob, size_bytes)
 
     def readable(
-        self, state: State, *, shown: bool = False
+        self, state: ImageState, *, shown: bool = False
     ) -> AbstractAsyncContextManager[DirectoryTree]:
         """Mount a finished state read-only; `shown`: a container will see it."""
         return self.readable_chain(state.chain_id, shown=shown)
 
     @asynccontextmanager
-    async def open_tree(self, source: Result) -> AsyncIterator[Tree]:
+    async def open_tree(self, source: VertexResult) -> AsyncIterator[FileTree]:
         """Give access to the files of an input: a context as it is, a state mounted."""
-        if isinstance(source, Files):
+        if isinstance(source, SourceFiles):
             yield source.tree
             return
-        async with self.readable(state_of(source)) as tree:
+        async with self.readable(require_state(source)) as tree:
             yield tree
 
     @asynccontextmanager
     async def readable_chain(
         self, chain_id: ChainId | None, *, shown: bool = False
     ) -> AsyncIterator[DirectoryTree]:
-        """The files of some layers; None: no layer."""
+        """Mount a chain of layers read-only; None gives an empty directory."""
         path = Path(await self.workers.run(tempfile.mkdtemp, prefix="source-", dir=self.scratch))
         try:
             if chain_id is not None:
@@ -313,12 +321,15 @@ class Workspaces:
         await shielded(lambda: self.workers.run(work), what="build workspace")
 
     def make_directory(self, prefix: str) -> Path:
-        """In the build's scratch directory, with which it goes away. Blocks."""
+        """Make a directory in the build's scratch directory. Blocks."""
         path = Path(tempfile.mkdtemp(prefix=prefix, dir=self.scratch))
         path.chmod(0o755)
         return path
 
-    def _scaffolding(self) -> Path:
+    def _ensure_scaffold(self) -> Path:
+        """Return the directory with the runtime's mount points, which goes under the image's
+        layers.
+        """
         with self._scaffold_lock:
             if self._scaffold is None:
                 with acting_as(self.ids.root if self.ids else None):

@@ -49,14 +49,14 @@ class BuilderConfig:
 
 
 def builder_config(value: Any) -> BuilderConfig:
-    """Raises TypeError, ValueError or KeyError for what isn't understood."""
-    known = _object(value, {"gc", "max-parallelism", "entitlements"})
+    """Parse the `builder` object. Raises TypeError, ValueError or KeyError for a wrong value."""
+    known = _parse_object(value, {"gc", "max-parallelism", "entitlements"})
     limit = known.get("max-parallelism", 0)
     if isinstance(limit, bool) or not isinstance(limit, int) or limit < 0:
         raise TypeError
-    rules = _object(known.get("gc", {}), {"enabled", "policy", *_BOUNDS})
-    collects = _switch(rules.get("enabled", True))
-    sizes = [_size(rules[name]) for name in _BOUNDS if name in rules]
+    rules = _parse_object(known.get("gc", {}), {"enabled", "policy", *_BOUNDS})
+    collects = _parse_switch(rules.get("enabled", True))
+    sizes = [_parse_size(rules[name]) for name in _BOUNDS if name in rules]
     policy = rules.get("policy", [])
     if not isinstance(policy, list):
         raise TypeError
@@ -64,37 +64,37 @@ def builder_config(value: Any) -> BuilderConfig:
         limit,
         collects,
         sizes[-1] if sizes else None,
-        tuple(map(_rule, policy)),
-        _entitlements(known.get("entitlements", {})),
+        tuple(map(_parse_rule, policy)),
+        _parse_entitlements(known.get("entitlements", {})),
     )
 
 
-def _entitlements(value: Any) -> frozenset[str]:
-    """What isn't named is as without configuration."""
+def _parse_entitlements(value: Any) -> frozenset[str]:
+    """Return the grantable entitlements; those that aren't named keep their defaults."""
     found = set(ALLOWED)
-    for name, allowed in _object(value, set(_ENTITLEMENTS)).items():
-        if _switch(allowed):
+    for name, allowed in _parse_object(value, set(_ENTITLEMENTS)).items():
+        if _parse_switch(allowed):
             found.add(_ENTITLEMENTS[name])
         else:
             found.discard(_ENTITLEMENTS[name])
     return frozenset(found)
 
 
-def _rule(value: Any) -> PruneWish:
-    rule = _object(value, {"all", "filter", *_SIZES})
-    sizes = {field: _size(rule[name]) for name, field in _SIZES.items() if name in rule}
-    filters = _filters(rule.get("filter", []))
+def _parse_rule(value: Any) -> PruneWish:
+    rule = _parse_object(value, {"all", "filter", *_SIZES})
+    sizes = {field: _parse_size(rule[name]) for name, field in _SIZES.items() if name in rule}
+    filters = _parse_filters(rule.get("filter", []))
     ages = filters.pop("unused-for", ())
     return PruneWish(
-        everything=_switch(rule.get("all", False)),
+        everything=_parse_switch(rule.get("all", False)),
         filters=Filters(filters),
         unused_for_ns=parse_duration_ns(ages[0]) if ages else 0,
         **sizes,
     )
 
 
-def _filters(value: Any) -> dict[str, tuple[str, ...]]:
-    """`["name=value"]`, or the older `{"name": {"value": true}}`."""
+def _parse_filters(value: Any) -> dict[str, tuple[str, ...]]:
+    """Parse `["name=value"]`, or the older `{"name": {"value": true}}`."""
     found: dict[str, tuple[str, ...]] = {}
     if isinstance(value, dict):
         return {name: tuple(values) for name, values in value.items()}
@@ -107,18 +107,19 @@ def _filters(value: Any) -> dict[str, tuple[str, ...]]:
     return found
 
 
-def _switch(value: Any) -> bool:
+def _parse_switch(value: Any) -> bool:
     if not isinstance(value, bool):
         raise TypeError
     return value
 
 
-def _size(value: Any) -> int:
-    """A text with a unit, or a number of bytes."""
+def _parse_size(value: Any) -> int:
+    """Parse a text with a unit, or a number of bytes."""
     return parse_size_bytes(str(value))
 
 
-def _object(value: Any, keys: set[str]) -> Mapping[str, Any]:
+def _parse_object(value: Any, keys: set[str]) -> Mapping[str, Any]:
+    """Return a JSON object with its keys in lower case. Raises KeyError for unknown keys."""
     if not isinstance(value, dict):
         raise TypeError
     found = {name.lower(): item for name, item in value.items()}

@@ -1,4 +1,4 @@
-"""Wiring, part seven: builds."""
+"""Wires the builder."""
 
 import os
 
@@ -18,7 +18,7 @@ from sampan.engine.builds.buildkit.files_export import FilesExporter
 from sampan.engine.builds.buildkit.history import BuildHistory
 from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.legacy import LegacyBuilds
-from sampan.engine.builds.buildkit.publishing import ManifestWriter, Publisher
+from sampan.engine.builds.buildkit.publishing import ManifestWriter, ResultWriter
 from sampan.engine.builds.buildkit.sessions import Sessions
 from sampan.engine.builds.buildkit.solves import Solves
 from sampan.engine.builds.buildkit.uploads import PostedUploads
@@ -48,7 +48,7 @@ _SLOT_S = 30.0  # a program that runs longer no longer counts against the defaul
 
 @dataclass(frozen=True, slots=True)
 class Building:
-    """What other parts need of the builder."""
+    """The builder's routes, and its cache for `system df`."""
 
     cache: BuildCacheUse
     routes: list[Route]
@@ -57,7 +57,7 @@ class Building:
 async def make_builds(
     core: Core, parts: Mechanisms, images: Images, registries: Registries
 ) -> Building:
-    """Also ends and removes what builds of an earlier daemon left."""
+    """Wire the builder, and remove everything that builds of an earlier daemon left."""
     storage, workers = core.storage, core.workers
     limit = core.config.builder.max_parallelism
     executor = BuildExecutor(
@@ -89,7 +89,7 @@ async def make_builds(
         context_copies=copies,
         tagger=images.tagger,
         events=ImageEvents(core.events),
-        caches=_caches(core, registries),
+        caches=_make_caches(core, registries),
         unpacker=storage.unpacker,
         workers=workers,
         scratch=core.instance.temporary,
@@ -98,13 +98,13 @@ async def make_builds(
     await workers.run(builds.clean)
     await workers.run(cache_mounts.clean)
     await workers.run(copies.clean)
-    use = _cache_use(core, cache, cache_mounts, copies)
+    use = _make_cache_use(core, cache, cache_mounts, copies)
     history = BuildHistory(core.instance.data_root / "build-history", workers)
     await workers.run(history.clean)
-    return Building(use, _routes(builds, use, core, images, parts, history=history))
+    return Building(use, _make_routes(builds, use, core, images, parts, history=history))
 
 
-def _routes(
+def _make_routes(
     builds: Builds,
     use: BuildCacheUse,
     core: Core,
@@ -113,7 +113,7 @@ def _routes(
     *,
     history: BuildHistory,
 ) -> list[Route]:
-    """Both faces of the builder."""
+    """Return the routes of the classic protocol and of BuildKit's."""
     storage, workers = core.storage, core.workers
     sessions, posted = Sessions(), PostedUploads()
     exporter = ResultExporter(
@@ -128,7 +128,7 @@ def _routes(
             content=storage.content,
             workers=workers,
         ),
-        publisher=Publisher(storage.images, storage.content),
+        publisher=ResultWriter(storage.images, storage.content),
         manifests=ManifestWriter(storage.images, storage.content, storage.leases),
         workers=workers,
     )
@@ -151,7 +151,7 @@ def _routes(
     ]
 
 
-def _caches(core: Core, registries: Registries) -> BuildCaches:
+def _make_caches(core: Core, registries: Registries) -> BuildCaches:
     storage, workers = core.storage, core.workers
     fetcher = LayerFetcher(
         content=storage.content,
@@ -175,10 +175,10 @@ def _caches(core: Core, registries: Registries) -> BuildCaches:
     )
 
 
-def _cache_use(
+def _make_cache_use(
     core: Core, cache: BuildCache, cache_mounts: CacheMounts, copies: ContextCopies
 ) -> BuildCacheUse:
-    """Begins to keep it within its bound, too."""
+    """Wire the pruning of the cache, and start the task that keeps it within its bound."""
     storage, chosen = core.storage, core.config.builder
     use = BuildCacheUse(
         cache=cache,

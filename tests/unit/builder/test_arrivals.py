@@ -4,7 +4,7 @@ import hashlib
 
 import pytest
 
-from sampan.builder.arrivals import Arrivals, UnknownFile
+from sampan.builder.arrivals import IncomingContext, UnknownFile
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.tarstream import Entry, Kind
 
@@ -15,7 +15,7 @@ def content(tree, path):
 
 @pytest.fixture
 def arrivals(tmp_path):
-    return Arrivals(tmp_path)
+    return IncomingContext(tmp_path)
 
 
 def test_contents_may_come_mixed(arrivals):

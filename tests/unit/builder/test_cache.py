@@ -2,10 +2,10 @@
 
 import asyncio
 
-from sampan.builder.cache import BuildCache, CacheFrom, Made
-from sampan.builder.cache_keys import Step, cache_key
+from sampan.builder.cache import BuildCache, CacheFrom, SolvedStep
+from sampan.builder.cache_keys import StepPlace, make_cache_key
 from sampan.builder.progress import Changed, Reason
-from sampan.builder.results import State
+from sampan.builder.results import ImageState
 from sampan.lib.dataclass import replace
 from sampan.lib.workers import Workers
 from sampan.oci import image_config
@@ -24,13 +24,13 @@ def image(images, name, parent=None):
     return images.add(config, (), size_bytes=0, parent=parent, built_here=True)
 
 
-STEP = Step(text="RUN x", stage="0", index=1)
-KEY = cache_key("exec", "sha256:base", argv=["x"])
+STEP = StepPlace(text="RUN x", stage="0", index=1)
+KEY = make_cache_key("exec", "sha256:base", argv=["x"])
 LINKED = replace(KEY, apart="apart")
 
 
 def record(cache, state, key=KEY, step=STEP):
-    asyncio.run(cache.record([Made(key, step, state)]))
+    asyncio.run(cache.record([SolvedStep(key, step, state)]))
 
 
 def find_layer(cache):
@@ -42,7 +42,7 @@ def find(cache, key=KEY):
 
 
 def test_what_was_made_is_found_again(cache, images):
-    made = State(image(images, "a"))
+    made = ImageState(image(images, "a"))
     assert find(cache) is None
     record(cache, made)
     assert find(cache).identity == made.identity
@@ -58,7 +58,7 @@ def test_only_records_count_and_not_what_an_image_says_of_itself(cache, images):
     )
     evil = images.add(image_config.encode(spec), (), size_bytes=0, parent=base.id)
     images.tag(parse_reference("evil:latest"), evil.id)
-    key = cache_key("exec", base.id, argv=["/bin/sh", "-c", "x"])
+    key = make_cache_key("exec", base.id, argv=["/bin/sh", "-c", "x"])
     assert find(cache, key) is None
     named = CacheFrom(cache, ["evil"], images, Workers())
     assert asyncio.run(named.find(key, STEP)) is None
@@ -67,9 +67,9 @@ def test_only_records_count_and_not_what_an_image_says_of_itself(cache, images):
 def test_cache_from_takes_only_steps_of_the_named_images(cache, images):
     mine, other = image(images, "mine"), image(images, "other")
     images.tag(parse_reference("mine:latest"), mine.id)
-    second = cache_key("exec", "sha256:base", argv=["y"])
-    record(cache, State(mine))
-    record(cache, State(other), key=second)
+    second = make_cache_key("exec", "sha256:base", argv=["y"])
+    record(cache, ImageState(mine))
+    record(cache, ImageState(other), key=second)
     narrow = CacheFrom(cache, ["mine", "absent"], images, Workers())
     assert asyncio.run(narrow.find(KEY, STEP)).identity == mine.id
     assert asyncio.run(narrow.find(second, STEP)) is None
@@ -77,7 +77,7 @@ def test_cache_from_takes_only_steps_of_the_named_images(cache, images):
 
 def test_entry_of_a_removed_image_is_met_and_dropped(cache, images):
     made = image(images, "a")
-    record(cache, State(made))
+    record(cache, ImageState(made))
     images.remove(made.id)
     assert find(cache) is None
     assert cache.entries() == {}
@@ -86,24 +86,24 @@ def test_entry_of_a_removed_image_is_met_and_dropped(cache, images):
 def test_a_miss_is_explained_by_the_last_time(cache, images):
     why = lambda key: asyncio.run(cache.why(key, STEP))  # noqa: E731
     assert why(KEY) == (Reason(Changed.NEVER_CACHED),)
-    record(cache, State(image(images, "a")))
-    other = cache_key("exec", "sha256:base", argv=["x"], files={"f": "1"})
-    assert why(cache_key("exec", "sha256:other", argv=["x"])) == (Reason(Changed.PARENT),)
+    record(cache, ImageState(image(images, "a")))
+    other = make_cache_key("exec", "sha256:base", argv=["x"], files={"f": "1"})
+    assert why(make_cache_key("exec", "sha256:other", argv=["x"])) == (Reason(Changed.PARENT),)
     assert why(other) == (Reason(Changed.FILE_ADDED, "f"),)
 
 
 def test_the_last_time_is_also_one_that_was_cached(cache, images):
-    first = cache_key("exec", "sha256:base", files={"f": "1"}, content="1")
-    second = cache_key("exec", "sha256:base", files={"f": "2", "g": "1"}, content="2")
-    record(cache, State(image(images, "a")), key=first)
-    record(cache, State(image(images, "b")), key=second)
+    first = make_cache_key("exec", "sha256:base", files={"f": "1"}, content="1")
+    second = make_cache_key("exec", "sha256:base", files={"f": "2", "g": "1"}, content="2")
+    record(cache, ImageState(image(images, "a")), key=first)
+    record(cache, ImageState(image(images, "b")), key=second)
     assert find(cache, first) is not None
-    third = cache_key("exec", "sha256:base", files={"f": "3"}, content="3")
+    third = make_cache_key("exec", "sha256:base", files={"f": "3"}, content="3")
     assert asyncio.run(cache.why(third, STEP)) == (Reason(Changed.FILE_CHANGED, "f"),)
 
 
 def test_use_is_counted_and_survives(cache, images, database):
-    record(cache, State(image(images, "a")))
+    record(cache, ImageState(image(images, "a")))
     find(cache), find(cache)
     (entry,) = cache.entries().values()
     assert entry.uses == 2
@@ -113,7 +113,7 @@ def test_use_is_counted_and_survives(cache, images, database):
 
 
 def test_what_a_running_build_used_stays(cache, images):
-    record(cache, State(image(images, "a")))
+    record(cache, ImageState(image(images, "a")))
     with cache.running():
         assert find(cache) is not None
         (entry,) = cache.entries().values()
@@ -127,8 +127,13 @@ def test_what_a_running_build_used_stays(cache, images):
 
 def test_tidying_drops_what_leads_nowhere(cache, images, database):
     made, kept = image(images, "a"), image(images, "b")
-    record(cache, State(made))
-    record(cache, State(kept), key=cache_key("exec", "z"), step=Step(text="RUN z", stage="1"))
+    record(cache, ImageState(made))
+    record(
+        cache,
+        ImageState(kept),
+        key=make_cache_key("exec", "z"),
+        step=StepPlace(text="RUN z", stage="1"),
+    )
     asyncio.run(cache.keep_result(made.id))
     documents = Documents(database, "buildcache")
     documents.put("f" * 64, b"sha256:of an older version")
@@ -146,7 +151,7 @@ def test_a_layer_is_found_whatever_it_was_put_on_as_long_as_its_step_is_there(ca
     spec = ImageSpec(rootfs=RootFS(diff_ids=(diff_id,)), history=(History(created_by="COPY"),))
     made = images.add(image_config.encode(spec), (blob,), size_bytes=1, built_here=True)
     assert find_layer(cache) is None
-    record(cache, State(made), LINKED)
+    record(cache, ImageState(made), LINKED)
     assert find_layer(cache) == LocalLayer(diff_id, blob)
     images.tag(parse_reference("mine:latest"), made.id)
     assert find_layer(CacheFrom(cache, ["mine"], images, Workers())) is not None

@@ -9,19 +9,19 @@ import msgspec
 import pytest
 
 from sampan.builder import cache_document
-from sampan.builder.cache import Made
+from sampan.builder.cache import SolvedStep
 from sampan.builder.cache_document import (
     INLINE_KEY,
     BadCacheDocument,
-    document_of,
-    inline_document,
-    inlined,
-    layers_of,
-    on_the_way_to,
+    embed_steps,
+    extract_inline_cache,
+    list_new_layers,
+    make_cache_document,
+    select_final_steps,
 )
 from sampan.builder.cache_import import check
-from sampan.builder.cache_keys import Step, cache_key
-from sampan.builder.results import State
+from sampan.builder.cache_keys import StepPlace, make_cache_key
+from sampan.builder.results import ImageState
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of
@@ -64,7 +64,9 @@ def world(tmp_path):
         def steps(self):
             pairs = ((self.one, self.base), (self.two, self.one), (self.three, self.base))
             return [
-                Made(cache_key("exec", base.id, n=number), Step(), State(image))
+                SolvedStep(
+                    make_cache_key("exec", base.id, n=number), StepPlace(), ImageState(image)
+                )
                 for number, (image, base) in enumerate(pairs)
             ]
 
@@ -73,8 +75,8 @@ def world(tmp_path):
 
 
 def test_document_has_the_layers_that_steps_made_and_not_those_of_the_base(world):
-    layers = {one.diff_id: one.blob for one in layers_of(world.steps())}
-    document = document_of(world.steps(), layers, world.read)
+    layers = {one.diff_id: one.blob for one in list_new_layers(world.steps())}
+    document = make_cache_document(world.steps(), layers, world.read)
     assert document.layers == (layer("one"), layer("three"))
     assert [step.layer for step in document.steps] == [0, None, 1]
     assert [step.base for step in document.steps] == [world.base.id, world.one.id, world.base.id]
@@ -87,32 +89,34 @@ def test_document_has_the_layers_that_steps_made_and_not_those_of_the_base(world
 
 
 def test_min_has_the_result_alone(world):
-    chosen = on_the_way_to([State(world.two)], world.steps())
+    chosen = select_final_steps([ImageState(world.two)], world.steps())
     assert [step.result.identity for step in chosen] == [world.one.id, world.two.id]
 
 
 def test_min_has_the_results_of_all_platforms_and_no_other_stage(world):
-    chosen = on_the_way_to([State(world.one), State(world.three)], world.steps())
+    chosen = select_final_steps([ImageState(world.one), ImageState(world.three)], world.steps())
     assert [step.result.identity for step in chosen] == [world.one.id, world.three.id]
 
 
 def test_min_has_the_steps_of_an_image_with_a_cache_inside(world):
     inside = SimpleNamespace(id=sha256_of(b"inside"), parent=world.two.id)
-    chosen = on_the_way_to([State(inside)], world.steps())
+    chosen = select_final_steps([ImageState(inside)], world.steps())
     assert [step.result.identity for step in chosen] == [world.one.id, world.two.id]
 
 
 def test_inline_cache_is_found_in_the_config_with_the_layers_of_then(world):
-    config = inlined(world.two, on_the_way_to([State(world.two)], world.steps()), world.read)
+    config = embed_steps(
+        world.two, select_final_steps([ImageState(world.two)], world.steps()), world.read
+    )
     assert image_config.decode(config) == world.two.spec
     pulled = (layer("base", compressed=True), layer("one", compressed=True))
-    document = inline_document(config, pulled)
+    document = extract_inline_cache(config, pulled)
     assert [step.layer for step in document.steps] == [1, None]
     assert document.layers == pulled
 
 
 def test_image_without_inline_cache(world):
-    assert inline_document(world.read(world.two.id), world.two.layers) is None
+    assert extract_inline_cache(world.read(world.two.id), world.two.layers) is None
 
 
 @pytest.mark.parametrize(
@@ -122,7 +126,7 @@ def test_image_without_inline_cache(world):
 def test_broken_inline_cache_is_refused(world, packed):
     config = json.loads(world.read(world.two.id)) | {INLINE_KEY: packed}
     with pytest.raises(BadCacheDocument):
-        inline_document(json.dumps(config).encode(), world.two.layers)
+        extract_inline_cache(json.dumps(config).encode(), world.two.layers)
 
 
 def test_inline_cache_that_unpacks_to_very_much_is_refused(world, monkeypatch):
@@ -130,7 +134,7 @@ def test_inline_cache_that_unpacks_to_very_much_is_refused(world, monkeypatch):
     packed = base64.b64encode(zlib.compress(b" " * 100_000)).decode()
     config = json.loads(world.read(world.two.id)) | {INLINE_KEY: packed}
     with pytest.raises(BadCacheDocument, match="too large"):
-        inline_document(json.dumps(config).encode(), world.two.layers)
+        extract_inline_cache(json.dumps(config).encode(), world.two.layers)
 
 
 def test_documents_of_other_kinds_are_refused():

@@ -2,7 +2,7 @@
 
 from sampan.builder.cache_history import ImageHistory
 from sampan.builder.cache_import import CacheWithImports
-from sampan.builder.cache_keys import Step, cache_key
+from sampan.builder.cache_keys import StepPlace, make_cache_key
 from sampan.builder.exporters import StepRecord
 from sampan.lib.dataclass import replace
 from sampan.lib.workers import Workers
@@ -16,5 +16,5 @@ async def test_an_image_that_is_removed_during_a_build_is_no_hit(images, cache):
     parts = {"images": images, "unpacker": None, "leases": None, "workers": Workers()}
     platform = host_platform()
     record = StepRecord(command=("x",), config=ImageRunConfig(), author="", platform=platform)
-    key = replace(cache_key("exec", sha256_of(b"gone"), argv=["x"]), record=record)
-    assert await CacheWithImports(cache, [history], **parts).find(key, Step()) is None
+    key = replace(make_cache_key("exec", sha256_of(b"gone"), argv=["x"]), record=record)
+    assert await CacheWithImports(cache, [history], **parts).find(key, StepPlace()) is None

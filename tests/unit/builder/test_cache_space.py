@@ -2,14 +2,14 @@
 
 from contextlib import nullcontext
 
-from sampan.builder.cache import Made
-from sampan.builder.cache_keys import Step, cache_key
-from sampan.builder.cache_space import CacheSpace, space_of
+from sampan.builder.cache import SolvedStep
+from sampan.builder.cache_keys import StepPlace, make_cache_key
+from sampan.builder.cache_space import CacheSpace, get_cache_space
 from sampan.builder.progress import Changed, Reason
 from sampan.lib.dataclass import replace
 
-STEP = Step(text="RUN x", stage="0", index=1)
-KEY = replace(cache_key("exec", "sha256:base", argv=["x"]), apart="apart")
+STEP = StepPlace(text="RUN x", stage="0", index=1)
+KEY = replace(make_cache_key("exec", "sha256:base", argv=["x"]), apart="apart")
 
 
 class Remembering:
@@ -38,17 +38,17 @@ class Remembering:
 async def test_a_space_finds_its_own_steps_only():
     shared = Remembering()
     alice, again, bob = (CacheSpace(shared, name) for name in ("alice", "alice", "bob"))
-    await alice.record([Made(KEY, STEP, "hers")])
+    await alice.record([SolvedStep(KEY, STEP, "hers")])
     assert await again.find(KEY, STEP) == await again.find_layer("apart") == "hers"
     assert await again.why(KEY, STEP) == (Reason(Changed.BASE),)
     for other in (bob, shared):
         assert await other.find(KEY, STEP) is None
         assert await other.find_layer("apart") is None
         assert await other.why(KEY, STEP) == (Reason(Changed.NEVER_CACHED),), "nor what it was like"
-    await shared.record([Made(KEY, STEP, "everybody's")])
+    await shared.record([SolvedStep(KEY, STEP, "everybody's")])
     assert await bob.find(KEY, STEP) is None
 
 
 def test_the_space_is_the_one_that_parts_cache_mounts():
-    assert space_of({"BUILDKIT_CACHE_MOUNT_NS": "x"}) == "x"
-    assert space_of({"BUILDKIT_CACHE_MOUNT_NS": None}) == space_of({}) == ""
+    assert get_cache_space({"BUILDKIT_CACHE_MOUNT_NS": "x"}) == "x"
+    assert get_cache_space({"BUILDKIT_CACHE_MOUNT_NS": None}) == get_cache_space({}) == ""

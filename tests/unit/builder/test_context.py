@@ -13,12 +13,12 @@ from sampan.builder.context import (
     ContextFileMissing,
     ContextPathForbidden,
     NotAFile,
-    ignore_rules,
     read_context,
+    read_ignore_rules,
 )
 from sampan.builder.selection import (
     SourceMissing,
-    content_hash,
+    hash_selection,
     select,
 )
 from sampan.builder.trees import LinkLoop, resolve
@@ -114,7 +114,7 @@ def test_ignored_files_are_out_of_sight(tmp_path):
         ("sub/out", b""),
     )
     with read_context(io.BytesIO(data), tmp_path) as tree:
-        seen = tree.without(ignore_rules(tree, "Dockerfile").excluded)
+        seen = tree.without(read_ignore_rules(tree, "Dockerfile").excluded)
         assert seen.names("") == [".dockerignore", "keep.log", "sub"]
         assert seen.names("sub") == ["in"]
 
@@ -154,7 +154,7 @@ def test_hash_sees_content_and_mode_but_not_time(tmp_path):
     def hashed(content, mode=0o644, mtime=1):
         data = packed(member("d/f", content, mode=mode, mtime=mtime))
         with read_context(io.BytesIO(data), tmp_path) as tree:
-            return content_hash(select(tree, "d", keyword="COPY", from_context=True))
+            return hash_selection(select(tree, "d", keyword="COPY", from_context=True))
 
     assert hashed(b"x") == hashed(b"x", mtime=99)
     assert hashed(b"x").startswith("dir:")

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from sampan.builder.arrivals import Arrivals
+from sampan.builder.arrivals import IncomingContext
 from sampan.builder.context_copies import ContextCopies
 from sampan.lib.tarstream import Entry, Kind
 from sampan.lib.workers import Workers
@@ -25,7 +25,7 @@ class Directory:
 
     async def fetch(self, copies, selection="all"):
         copy = await copies.open(("client",), "context")
-        arrivals = Arrivals(self.root, copy)
+        arrivals = IncomingContext(self.root, copy)
         self.sent = []
         for name, text in self.files.items():
             entry = Entry(name=name, size_bytes=len(text))
@@ -114,13 +114,13 @@ async def test_a_copy_in_use_is_not_removed(tmp_path, directory):
 async def test_links_need_their_target_in_the_same_transfer(tmp_path, directory):
     copies = opened(tmp_path)
     copy = await copies.open(("client",), "context")
-    arrivals = Arrivals(directory.root, copy)
+    arrivals = IncomingContext(directory.root, copy)
     index = arrivals.announce(Entry(name="a", size_bytes=1), b"a")
     arrivals.announce(Entry(name="b", kind=Kind.HARD_LINK, link="a"), b"b")
     arrivals.data(index, b"!")
     arrivals.end(index)
     await copy.keep("all", arrivals.found)
-    later = Arrivals(directory.root, copy)
+    later = IncomingContext(directory.root, copy)
     assert not later.recall(b"b")
     assert later.recall(b"a")
     assert later.recall(b"b")
@@ -130,7 +130,7 @@ async def test_links_need_their_target_in_the_same_transfer(tmp_path, directory)
 async def test_a_file_that_grew_on_its_way_keeps_its_content(tmp_path, directory):
     copies = opened(tmp_path)
     copy = await copies.open(("client",), "context")
-    arrivals = Arrivals(tmp_path / "scratch", copy)
+    arrivals = IncomingContext(tmp_path / "scratch", copy)
     for name, size in (("log", 2), ("other", 4)):
         index = arrivals.announce(Entry(name=name, size_bytes=size), name.encode())
         arrivals.data(index, b"more")

@@ -14,7 +14,7 @@ import pytest
 from sampan.builder.context import read_context
 from sampan.builder.directory import DirectoryTree
 from sampan.builder.modes import parse_mode
-from sampan.builder.placing import CopyFailed, ManySources, Placement, lay_out, place
+from sampan.builder.placing import CopyFailed, CopyRules, ManySources, lay_out, place
 from sampan.builder.selection import SourceMissing, select, select_with_parents
 from sampan.builder.step_mounts import SourceNotThere, find_source
 from sampan.errors import InvalidArgument, SampanError
@@ -61,7 +61,7 @@ def copied(root, tmp_path, sources, destination, members=FILES, **more):
         selected = []
         for source in sources:
             selected += choose(tree, source, keyword="COPY", from_context=True)
-        place(root, selected, Placement(**settings))
+        place(root, selected, CopyRules(**settings))
     return sorted(
         str(path.relative_to(root))
         for path in root.rglob("*")
@@ -151,7 +151,7 @@ def test_hard_links_stay_what_they_are(root, tmp_path):
     target = tmp_path / "other"
     target.mkdir()
     stage = select(DirectoryTree(root), "d", keyword="COPY", from_context=False)
-    place(target, stage, Placement(**SETTINGS, destination="/d"))
+    place(target, stage, CopyRules(**SETTINGS, destination="/d"))
     assert (target / "d/f").stat().st_ino == (target / "d/g").stat().st_ino
     assert (target / "d/h").stat().st_nlink == 1
 

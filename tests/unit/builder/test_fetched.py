@@ -2,7 +2,7 @@
 
 import asyncio
 
-from sampan.builder.fetched import Fetched, Wanted
+from sampan.builder.fetched import CopySources, FetchedSources
 from sampan.lib import gotime
 from sampan.lib.workers import Workers
 
@@ -10,7 +10,7 @@ from sampan.lib.workers import Workers
 def test_a_here_document_is_of_today():
     """Zip archives, and so Python's wheels, refuse files older than 1980."""
     before_ns = gotime.now_ns()
-    fetched = Fetched(Wanted(sources=(), inline=(("setup.py", b"x"),)), None, Workers())
+    fetched = FetchedSources(CopySources(sources=(), inline=(("setup.py", b"x"),)), None, Workers())
     asyncio.run(fetched.fetch())
     found = fetched.files.find("setup.py")
     assert before_ns <= found.mtime_ns <= gotime.now_ns()

@@ -6,7 +6,7 @@ import tarfile
 import pytest
 
 from sampan.builder.directory import DirectoryTree
-from sampan.builder.joined import FileTwice, GivenFiles, JoinedTree, MergedTree
+from sampan.builder.joined import FileTwice, FlatTree, JoinedTree, MergedTree
 from sampan.builder.trees import walk
 from sampan.engine.builds.buildkit.sending import write_tar
 from sampan.lib.tarstream import Entry
@@ -21,7 +21,7 @@ def trees(tmp_path):
 
 
 def test_merged_folders_have_the_files_of_all(trees):
-    trees["told"] = GivenFiles([(Entry(name="a.json"), b"{}")])
+    trees["told"] = FlatTree([(Entry(name="a.json"), b"{}")])
     merged = MergedTree(trees)
     names = [entry.name for entry in walk(merged, "")]
     assert names == ["a.json", "bin", "bin/amd64", "bin/arm64"]

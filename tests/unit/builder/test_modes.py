@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.builder.modes import InvalidMode, parse_mode
+from sampan.builder.modes import InvalidChmod, parse_mode
 
 
 @pytest.mark.parametrize(
@@ -29,5 +29,5 @@ def test_mode(text, mode, is_directory, expected):
 
 @pytest.mark.parametrize("text", ["", "abc", "8", "77777", "u", "u=q", "u=r,", "-1", "u=rwx;"])
 def test_mistake(text):
-    with pytest.raises(InvalidMode, match="invalid chmod parameter"):
+    with pytest.raises(InvalidChmod, match="invalid chmod parameter"):
         parse_mode(text)

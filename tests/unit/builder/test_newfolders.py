@@ -11,7 +11,7 @@ from sampan.builder.context import read_context
 from sampan.builder.directory import DirectoryTree
 from sampan.builder.modes import parse_mode
 from sampan.builder.newfolders import CopyFailed, NewFolders
-from sampan.builder.placing import Placement, place
+from sampan.builder.placing import CopyRules, place
 from sampan.builder.selection import select
 from sampan.store.diff import write_layer
 from tarballs import folder, member, packed
@@ -58,7 +58,7 @@ def as_a_tree(scratch, members):
 
 def placement(destination, **options):
     given = {"chown": "", "chmod": None, "keep_owner": False, "unpack": False}
-    return Placement(keyword="COPY", destination=destination, **given | options)
+    return CopyRules(keyword="COPY", destination=destination, **given | options)
 
 
 def copied(root, tree, source, wanted, later):

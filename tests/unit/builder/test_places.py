@@ -1,11 +1,11 @@
 """Where steps stand in their stages."""
 
-from sampan.builder.dockerfile.stages import Places, parse_dockerfile
+from sampan.builder.dockerfile.stages import StepNumbers, parse_dockerfile
 
 
 def places(text):
     file = parse_dockerfile(text)
-    found = Places(file, [stage.base.base for stage in file.stages])
+    found = StepNumbers(file, [stage.base.base for stage in file.stages])
     return [found.of(step) for stage in file.stages for step in (stage.base, *stage.instructions)]
 
 

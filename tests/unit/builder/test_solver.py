@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 from sampan.builder import progress
-from sampan.builder.cache_keys import cache_key
+from sampan.builder.cache_keys import make_cache_key
 from sampan.builder.graph import StepLabel, Vertex
 from sampan.builder.solver import Solver
 from sampan.errors import NotFound
@@ -29,7 +29,9 @@ class FakeOp:
 
     async def key(self, inputs):
         return (
-            cache_key(self.name, ",".join(one.identity for one in inputs)) if self.cached else None
+            make_cache_key(self.name, ",".join(one.identity for one in inputs))
+            if self.cached
+            else None
         )
 
     async def run(self, inputs, emit):
@@ -113,11 +115,11 @@ def test_second_build_uses_the_cache_and_says_so():
 
 async def test_without_cache_everything_is_made_and_recorded():
     cache, op = FakeCache(), FakeOp("a")
-    cache.known[cache_key("a", "").digest] = Made("old")
+    cache.known[make_cache_key("a", "").digest] = Made("old")
     solver = Solver(cache, use_cache=False)
     await solver.solve(Vertex(op), Events())
     await solver.save()
-    assert cache.known[cache_key("a", "").digest].identity == "made:a"
+    assert cache.known[make_cache_key("a", "").digest].identity == "made:a"
 
 
 async def test_failure_keeps_what_was_made_before():
@@ -156,7 +158,7 @@ def test_one_stage_can_be_made_anew():
 
 class TalkingOp(FakeOp):
     async def run(self, inputs, emit):
-        emit(progress.Notice("pulling"))
+        emit(progress.UserNotice("pulling"))
         return await super().run(inputs, emit)
 
 
@@ -170,7 +172,7 @@ async def test_early_input_is_solved_once_and_told_within_the_step_that_needs_it
     assert events == []
     await solver.solve(step, events)
     assert op.runs == 1
-    told = events.index(progress.Notice("pulling"))
+    told = events.index(progress.UserNotice("pulling"))
     assert events.index(progress.StepStarted(1, 1, "COPY")) < told
 
 

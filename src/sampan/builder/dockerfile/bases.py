@@ -1,4 +1,4 @@
-"""Whether the FROM lines name images, with the arguments that a build would have. Pure."""
+"""Checks that the FROM lines name images, with the arguments that a build would have. Pure."""
 
 from collections.abc import Mapping
 
@@ -21,21 +21,21 @@ class BadBase(InvalidArgument):
         self.where = where
 
 
-def global_arguments(file: Dockerfile, given: Mapping[str, str | None]) -> dict[str, str]:
-    """The ARGs before the first FROM; those without a value are absent."""
+def list_global_arguments(file: Dockerfile, given: Mapping[str, str | None]) -> dict[str, str]:
+    """Return the values of the ARGs before the first FROM; those without a value are absent."""
     found: dict[str, str] = {}
     for arg in file.global_args:
         for name, default in arg.names:
             value = given.get(name)
             if value is None and default is not None:
-                value = expanded(default, found, file.escape)
+                value = expand_or_empty(default, found, file.escape)
             if value is not None:
                 found[name] = value
     return found
 
 
-def expanded(text: str, variables: Mapping[str, str], escape: str) -> str:
-    """Empty where a build would fail."""
+def expand_or_empty(text: str, variables: Mapping[str, str], escape: str) -> str:
+    """Expand the variables in a word; return "" where a build would fail."""
     try:
         return expand(text, variables, escape)
     except InvalidArgument:
@@ -53,8 +53,8 @@ def is_reference(text: str) -> bool:
 
 
 def check_bases(file: Dockerfile, given: Mapping[str, str | None]) -> None:
-    """Raises BadBase."""
-    known = dict.fromkeys(PLATFORM_ARGUMENTS, "x") | global_arguments(file, given)
+    """Check that each FROM names an earlier stage or a valid image reference. Raises BadBase."""
+    known = dict.fromkeys(PLATFORM_ARGUMENTS, "x") | list_global_arguments(file, given)
     for stage in file.stages:
         base = stage.base
         name = expand(base.base, known, file.escape)

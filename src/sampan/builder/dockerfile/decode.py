@@ -1,4 +1,4 @@
-"""Nodes to typed instructions: argument counts, flags, and the classic builder's error texts.
+"""Converts nodes to typed instructions, and checks their arguments and flags.
 
 Nothing is expanded and nothing outside the instruction is looked at. `decode` is one table from
 keyword to function; a new instruction is one function and one line.
@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import NoReturn
 
 from sampan.builder.dockerfile import instructions as kinds
-from sampan.builder.dockerfile.parser import Node
+from sampan.builder.dockerfile.parser import ParsedLine
 from sampan.builder.dockerfile.run_mounts import BadMount, MountFields, read_mount
 from sampan.builder.dockerfile.source import BadInstruction
 from sampan.lib.goduration import parse_duration_ns
@@ -26,10 +26,13 @@ _REPEATABLE = frozenset({"mount", "exclude", "device"})
 _SWITCHES = frozenset({"link", "parents", "keep-git-dir", "unpack"})
 
 
-class Flags:
-    """Raises BadInstruction for unknown, repeated and value-less flags, and unclear switches."""
+class InstructionFlags:
+    """The `--name=value` words of one instruction, checked against the `known` names.
 
-    def __init__(self, node: Node, *known: str) -> None:
+    Raises BadInstruction for unknown, repeated and value-less flags, and unclear switches.
+    """
+
+    def __init__(self, node: ParsedLine, *known: str) -> None:
         self._node = node
         self._values: dict[str, list[str]] = {}
         for word in node.flags:
@@ -41,10 +44,10 @@ class Flags:
             if not equals and name not in _SWITCHES:
                 raise BadInstruction(f"Missing a value on flag: {name}", node.where)
             if name in _SWITCHES:
-                value = self._switch(name, value if equals else "true")
+                value = self._parse_switch(name, value if equals else "true")
             self._values.setdefault(name, []).append(value)
 
-    def _switch(self, name: str, value: str) -> str:
+    def _parse_switch(self, name: str, value: str) -> str:
         lower = value.lower()
         if lower not in {"true", "false"}:
             raise BadInstruction(
@@ -56,56 +59,56 @@ class Flags:
         return self._values.get(name, [""])[0]
 
     def texts(self, name: str) -> tuple[str, ...]:
-        """All values of a flag that may be repeated."""
+        """Return all values of a flag that may be repeated."""
         return tuple(self._values.get(name, ()))
 
     def switch(self, name: str) -> bool | None:
-        """None when it wasn't given."""
+        """Return a switch's value, or None if it wasn't given."""
         return self.text(name) == "true" if self.given(name) else None
 
     def given(self, name: str) -> bool:
         return name in self._values
 
 
-def decode(node: Node) -> kinds.Instruction:
-    """Raises BadInstruction."""
+def decode(node: ParsedLine) -> kinds.Instruction:
+    """Convert a node to its typed instruction. Raises BadInstruction."""
     function = _DECODERS.get(node.keyword)
     if function is None:
         raise BadInstruction(f"unknown instruction: {node.keyword}", node.where)
     if node.keyword not in _WITH_FLAGS:
-        Flags(node)
+        InstructionFlags(node)
     return function(node)
 
 
-def _fail(node: Node, reason: str) -> NoReturn:
+def _fail(node: ParsedLine, reason: str) -> NoReturn:
     raise BadInstruction(reason, node.where)
 
 
-def _at_least_one(node: Node) -> None:
+def _require_some(node: ParsedLine) -> None:
     if not node.words:
         _fail(node, f"{node.keyword} requires at least one argument")
 
 
-def _exactly_one(node: Node) -> str:
+def _require_one(node: ParsedLine) -> str:
     if len(node.words) != 1:
         _fail(node, f"{node.keyword} requires exactly one argument")
     return node.words[0]
 
 
-def _command(node: Node) -> kinds.Command:
+def _make_command(node: ParsedLine) -> kinds.Command:
     return kinds.Command(node.words, shell_form=not node.is_json)
 
 
-def _pairs(node: Node) -> tuple[tuple[str, str], ...]:
-    _at_least_one(node)
+def _list_pairs(node: ParsedLine) -> tuple[tuple[str, str], ...]:
+    _require_some(node)
     pairs = tuple(zip(node.words[::2], node.words[1::2], strict=True))
     if not all(name for name, _ in pairs):
         _fail(node, f"{node.keyword} names can not be blank")
     return pairs
 
 
-def _from(node: Node) -> kinds.Instruction:
-    flags = Flags(node, "platform")
+def _decode_from(node: ParsedLine) -> kinds.Instruction:
+    flags = InstructionFlags(node, "platform")
     name = ""
     if len(node.words) == 3 and node.words[1].upper() == "AS":
         name = node.words[2].lower()
@@ -126,8 +129,8 @@ def _from(node: Node) -> kinds.Instruction:
     )
 
 
-def _arg(node: Node) -> kinds.Instruction:
-    _at_least_one(node)
+def _decode_arg(node: ParsedLine) -> kinds.Instruction:
+    _require_some(node)
     names: list[tuple[str, str | None]] = []
     for word in node.words:
         name, equals, value = word.partition("=")
@@ -137,44 +140,44 @@ def _arg(node: Node) -> kinds.Instruction:
     return kinds.Arg(text=node.text, where=node.where, names=tuple(names))
 
 
-def _env(node: Node) -> kinds.Instruction:
-    return kinds.Env(text=node.text, where=node.where, pairs=_pairs(node))
+def _decode_env(node: ParsedLine) -> kinds.Instruction:
+    return kinds.Env(text=node.text, where=node.where, pairs=_list_pairs(node))
 
 
-def _label(node: Node) -> kinds.Instruction:
-    return kinds.Label(text=node.text, where=node.where, pairs=_pairs(node))
+def _decode_label(node: ParsedLine) -> kinds.Instruction:
+    return kinds.Label(text=node.text, where=node.where, pairs=_list_pairs(node))
 
 
-def _run(node: Node) -> kinds.Instruction:
-    flags = Flags(node, *_RUN_FLAGS)
+def _decode_run(node: ParsedLine) -> kinds.Instruction:
+    flags = InstructionFlags(node, *_RUN_FLAGS)
     network, security = flags.text("network"), flags.text("security")
     if network not in _NETWORKS:
         _fail(node, f'unsupported network mode "{network}"')
     if security not in _SECURITY:
         _fail(node, f'security "{security}" is not valid')
-    return kinds.Run(
+    return kinds.RunInstruction(
         text=node.text,
         where=node.where,
-        command=_command(node),
+        command=_make_command(node),
         heredocs=() if node.is_json else node.heredocs,
-        mounts=tuple(_mount(node, text) for text in flags.texts("mount")),
+        mounts=tuple(_decode_mount(node, text) for text in flags.texts("mount")),
         network=network,
         security=security,
         devices=flags.texts("device"),
     )
 
 
-def _mount(node: Node, text: str) -> MountFields:
+def _decode_mount(node: ParsedLine, text: str) -> MountFields:
     try:
         return read_mount(text)
     except BadMount as error:
         raise BadInstruction(error.message, node.where) from error
 
 
-def _copy(node: Node) -> kinds.Instruction:
+def _decode_copy(node: ParsedLine) -> kinds.Instruction:
     is_add = node.keyword == "ADD"
     own = ("checksum", "keep-git-dir", "unpack") if is_add else ("from", "parents")
-    flags = Flags(node, *_COPY_FLAGS, *own)
+    flags = InstructionFlags(node, *_COPY_FLAGS, *own)
     if not node.words:
         _fail(node, f"{node.keyword} requires at least two arguments")
     if len(node.words) == 1:
@@ -190,7 +193,7 @@ def _copy(node: Node) -> kinds.Instruction:
             f"variable expansion is not supported for --from, define a new stage with FROM using "
             f"ARG from global scope as a workaround: {source_name}",
         )
-    return kinds.Copy(
+    return kinds.CopyInstruction(
         text=hide_credentials(node.text),  # progress, cache and messages show it
         where=node.where,
         sources=node.words[:-1],
@@ -209,51 +212,51 @@ def _copy(node: Node) -> kinds.Instruction:
     )
 
 
-def _cmd(node: Node) -> kinds.Instruction:
-    return kinds.Cmd(text=node.text, where=node.where, command=_command(node))
+def _decode_cmd(node: ParsedLine) -> kinds.Instruction:
+    return kinds.Cmd(text=node.text, where=node.where, command=_make_command(node))
 
 
-def _entrypoint(node: Node) -> kinds.Instruction:
-    return kinds.Entrypoint(text=node.text, where=node.where, command=_command(node))
+def _decode_entrypoint(node: ParsedLine) -> kinds.Instruction:
+    return kinds.Entrypoint(text=node.text, where=node.where, command=_make_command(node))
 
 
-def _maintainer(node: Node) -> kinds.Instruction:
-    return kinds.Maintainer(text=node.text, where=node.where, author=_exactly_one(node))
+def _decode_maintainer(node: ParsedLine) -> kinds.Instruction:
+    return kinds.Maintainer(text=node.text, where=node.where, author=_require_one(node))
 
 
-def _expose(node: Node) -> kinds.Instruction:
-    _at_least_one(node)
+def _decode_expose(node: ParsedLine) -> kinds.Instruction:
+    _require_some(node)
     return kinds.Expose(text=node.text, where=node.where, ports=node.words)
 
 
-def _volume(node: Node) -> kinds.Instruction:
-    _at_least_one(node)
+def _decode_volume(node: ParsedLine) -> kinds.Instruction:
+    _require_some(node)
     if not all(path.strip() for path in node.words):
         _fail(node, "VOLUME specified can not be an empty string")
     return kinds.Volume(text=node.text, where=node.where, paths=node.words)
 
 
-def _user(node: Node) -> kinds.Instruction:
-    return kinds.User(text=node.text, where=node.where, user=_exactly_one(node))
+def _decode_user(node: ParsedLine) -> kinds.Instruction:
+    return kinds.User(text=node.text, where=node.where, user=_require_one(node))
 
 
-def _workdir(node: Node) -> kinds.Instruction:
-    return kinds.Workdir(text=node.text, where=node.where, path=_exactly_one(node))
+def _decode_workdir(node: ParsedLine) -> kinds.Instruction:
+    return kinds.Workdir(text=node.text, where=node.where, path=_require_one(node))
 
 
-def _stop_signal(node: Node) -> kinds.Instruction:
-    return kinds.StopSignal(text=node.text, where=node.where, signal=_exactly_one(node))
+def _decode_stop_signal(node: ParsedLine) -> kinds.Instruction:
+    return kinds.StopSignal(text=node.text, where=node.where, signal=_require_one(node))
 
 
-def _shell(node: Node) -> kinds.Instruction:
-    _at_least_one(node)
+def _decode_shell(node: ParsedLine) -> kinds.Instruction:
+    _require_some(node)
     if not node.is_json:
         _fail(node, "SHELL requires the arguments to be in JSON form")
     return kinds.Shell(text=node.text, where=node.where, words=node.words)
 
 
-def _onbuild(node: Node) -> kinds.Instruction:
-    _at_least_one(node)
+def _decode_onbuild(node: ParsedLine) -> kinds.Instruction:
+    _require_some(node)
     trigger = node.words[0].split(maxsplit=1)[0].upper()
     if trigger == "ONBUILD":
         _fail(node, "Chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed")
@@ -264,9 +267,11 @@ def _onbuild(node: Node) -> kinds.Instruction:
     return kinds.OnBuild(text=node.text, where=node.where, expression=expression + bodies)
 
 
-def _health(node: Node) -> kinds.Instruction:
-    flags = Flags(node, "interval", "timeout", "start-period", "start-interval", "retries")
-    _at_least_one(node)
+def _decode_health(node: ParsedLine) -> kinds.Instruction:
+    flags = InstructionFlags(
+        node, "interval", "timeout", "start-period", "start-interval", "retries"
+    )
+    _require_some(node)
     kind = node.words[0].upper()
     if kind == "NONE":
         if len(node.words) > 1:
@@ -280,15 +285,15 @@ def _health(node: Node) -> kinds.Instruction:
         text=node.text,
         where=node.where,
         command=kinds.Command(node.words[1:], shell_form=not node.is_json),
-        interval_ns=_duration(node, flags, "interval"),
-        timeout_ns=_duration(node, flags, "timeout"),
-        start_period_ns=_duration(node, flags, "start-period"),
-        start_interval_ns=_duration(node, flags, "start-interval"),
-        retries=_retries(node, flags),
+        interval_ns=_parse_duration(node, flags, "interval"),
+        timeout_ns=_parse_duration(node, flags, "timeout"),
+        start_period_ns=_parse_duration(node, flags, "start-period"),
+        start_interval_ns=_parse_duration(node, flags, "start-interval"),
+        retries=_parse_retries(node, flags),
     )
 
 
-def _duration(node: Node, flags: Flags, name: str) -> int:
+def _parse_duration(node: ParsedLine, flags: InstructionFlags, name: str) -> int:
     text = flags.text(name)
     if not text:
         return 0
@@ -302,7 +307,7 @@ def _duration(node: Node, flags: Flags, name: str) -> int:
     return duration_ns
 
 
-def _retries(node: Node, flags: Flags) -> int:
+def _parse_retries(node: ParsedLine, flags: InstructionFlags) -> int:
     text = flags.text("retries")
     if not text:
         return 0
@@ -314,23 +319,23 @@ def _retries(node: Node, flags: Flags) -> int:
     return retries
 
 
-_DECODERS: Mapping[str, Callable[[Node], kinds.Instruction]] = {
-    "ADD": _copy,
-    "ARG": _arg,
-    "CMD": _cmd,
-    "COPY": _copy,
-    "ENTRYPOINT": _entrypoint,
-    "ENV": _env,
-    "EXPOSE": _expose,
-    "FROM": _from,
-    "HEALTHCHECK": _health,
-    "LABEL": _label,
-    "MAINTAINER": _maintainer,
-    "ONBUILD": _onbuild,
-    "RUN": _run,
-    "SHELL": _shell,
-    "STOPSIGNAL": _stop_signal,
-    "USER": _user,
-    "VOLUME": _volume,
-    "WORKDIR": _workdir,
+_DECODERS: Mapping[str, Callable[[ParsedLine], kinds.Instruction]] = {
+    "ADD": _decode_copy,
+    "ARG": _decode_arg,
+    "CMD": _decode_cmd,
+    "COPY": _decode_copy,
+    "ENTRYPOINT": _decode_entrypoint,
+    "ENV": _decode_env,
+    "EXPOSE": _decode_expose,
+    "FROM": _decode_from,
+    "HEALTHCHECK": _decode_health,
+    "LABEL": _decode_label,
+    "MAINTAINER": _decode_maintainer,
+    "ONBUILD": _decode_onbuild,
+    "RUN": _decode_run,
+    "SHELL": _decode_shell,
+    "STOPSIGNAL": _decode_stop_signal,
+    "USER": _decode_user,
+    "VOLUME": _decode_volume,
+    "WORKDIR": _decode_workdir,
 }

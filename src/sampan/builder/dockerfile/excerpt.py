@@ -1,4 +1,4 @@
-"""The lines of a Dockerfile that something is said about, with their neighbours. Pure.
+"""An excerpt of a Dockerfile: the marked lines with their neighbours. Pure.
 
 Dockerfile:4
 --------------------
@@ -14,7 +14,7 @@ _AROUND = 2  # lines before and after
 
 
 def render_excerpt(name: str, lines: Sequence[str], marked: Collection[int]) -> Iterator[str]:
-    """Lines without their ends; nothing for numbers that the text doesn't have."""
+    """Yield the excerpt's lines; none if a marked number lies outside the file."""
     if not marked or min(marked) < 1 or max(marked) > len(lines):
         return
     first, last = max(1, min(marked) - _AROUND), min(len(lines), max(marked) + _AROUND)

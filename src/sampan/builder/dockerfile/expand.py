@@ -33,28 +33,29 @@ class _Reason(Exception):
 
 
 def expand(word: str, variables: Mapping[str, str], escape: str = "\\") -> str:
-    """Raises ExpansionFailed."""
+    """Replace the variables in a word, and remove its quotes and escapes. Raises
+    ExpansionFailed.
+    """
     return _Expansion(word, variables, escape).result()[0]
 
 
 def expand_words(word: str, variables: Mapping[str, str], escape: str = "\\") -> list[str]:
-    """Like `expand`, split into words at unquoted blanks. Raises ExpansionFailed."""
+    """Expand a word like `expand`, and split it at unquoted blanks. Raises ExpansionFailed."""
     return _Expansion(word, variables, escape).result()[1]
 
 
 def expand_body(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
-    """A here-document: quotes mean nothing, the escape character goes wherever it stands."""
+    """Expand a here-document: quotes stay, and the escape character is removed everywhere."""
     return _Expansion(text, variables, escape, quotes=False).result()[0]
 
 
 _UNDECLARED = frozenset({"BUILDKIT_SBOM_SCAN_CONTEXT", "BUILDKIT_SBOM_SCAN_STAGE"})
 
 
-class Watched(dict[str, str]):
-    """Variables that note the names which are asked for and missing, though nobody declared them.
+class WatchedVariables(dict[str, str]):
+    """Variables that note each missing, undeclared name in `missed`, with a hint at a similar one.
 
-    `missed` gets them with a hint at what was probably meant. A word for the missing one
-    (`${NAME:-word}`) doesn't excuse it.
+    A default (`${NAME:-word}`) doesn't excuse a missing name.
     """
 
     def __init__(
@@ -77,7 +78,7 @@ class Watched(dict[str, str]):
         if not name.isidentifier() or name in self._declared or name in _UNDECLARED:
             return
         if name not in self._missed:
-            self._missed[name] = hint(name, self, "$")
+            self._missed[name] = suggest_name(name, self, "$")
 
 
 class _Words:
@@ -119,9 +120,10 @@ class _Expansion:
         self._escape = escape
 
     def result(self) -> tuple[str, list[str]]:
+        """Return the expanded text, and the same split into words."""
         words = _Words()
         try:
-            text = self._until("", words)
+            text = self._expand_until("", words)
         except _Reason as reason:
             raise ExpansionFailed(self._word, str(reason)) from reason
         words.finish()
@@ -135,7 +137,9 @@ class _Expansion:
         self._at += 1
         return char
 
-    def _until(self, stop: str, words: _Words | None = None, *, raw_escapes: bool = False) -> str:
+    def _expand_until(
+        self, stop: str, words: _Words | None = None, *, raw_escapes: bool = False
+    ) -> str:
         """Expand up to `stop` (consumed) or, without one, to the end."""
         words = words or _Words()
         text = ""
@@ -144,16 +148,16 @@ class _Expansion:
                 self._at += 1
                 return text
             if char == "'" and self._quotes:
-                piece = self._single_quoted()
+                piece = self._read_single_quoted()
                 words.quoted(piece)
             elif char == '"' and self._quotes:
-                piece = self._double_quoted()
+                piece = self._read_double_quoted()
                 words.quoted(piece)
             elif char == "$":
-                piece = self._dollar()
+                piece = self._read_variable()
                 words.unquoted(piece)
             elif char == self._escape:
-                piece = self._escaped(keep=raw_escapes)
+                piece = self._read_escaped(keep=raw_escapes)
                 words.quoted(piece)
             else:
                 piece = self._take()
@@ -163,13 +167,13 @@ class _Expansion:
             raise _Reason("unexpected end of statement while looking for matching " + stop)
         return text
 
-    def _escaped(self, *, keep: bool) -> str:
+    def _read_escaped(self, *, keep: bool) -> str:
         escape = self._take()
         following = self._peek()
         self._at += 1
         return escape + following if keep else following
 
-    def _single_quoted(self) -> str:
+    def _read_single_quoted(self) -> str:
         end = self._word.find("'", self._at + 1)
         if end < 0:
             raise _Reason("unexpected end of statement while looking for matching single-quote")
@@ -177,7 +181,7 @@ class _Expansion:
         self._at = end + 1
         return text
 
-    def _double_quoted(self) -> str:
+    def _read_double_quoted(self) -> str:
         self._at += 1
         text = ""
         while char := self._peek():
@@ -185,7 +189,7 @@ class _Expansion:
                 self._at += 1
                 return text
             if char == "$":
-                text += self._dollar()
+                text += self._read_variable()
                 continue
             self._at += 1
             if char == self._escape and self._peek() in {'"', "$", self._escape}:
@@ -193,26 +197,26 @@ class _Expansion:
             text += char
         raise _Reason("unexpected end of statement while looking for matching double-quote")
 
-    def _dollar(self) -> str:
+    def _read_variable(self) -> str:
         self._at += 1
         if self._peek() != "{":
-            name = self._name()
-            return self._plain(name) if name else "$"
+            name = self._read_name()
+            return self._look_up(name) if name else "$"
         self._at += 1
         following = self._peek()
         if following in {"}", "{", ":"} or not following:
             raise _Reason("syntax error: bad substitution")
-        name = self._name()
-        return self._substitution(name)
+        name = self._read_name()
+        return self._substitute(name)
 
-    def _plain(self, name: str) -> str:
-        """By the subscript: a mapping may want to know of names that it lacks (`__missing__`)."""
+    def _look_up(self, name: str) -> str:
+        """Return a variable's value or "", by subscript, so that `__missing__` is called."""
         try:
             return self._variables[name]
         except KeyError:
             return ""
 
-    def _name(self) -> str:
+    def _read_name(self) -> str:
         for pattern in (_NAME, _DIGITS):
             match = pattern.match(self._word, self._at)
             if match:
@@ -220,20 +224,20 @@ class _Expansion:
                 return match[0]
         return self._take() if self._peek() in _SPECIAL and self._peek() else ""
 
-    def _substitution(self, name: str) -> str:
+    def _substitute(self, name: str) -> str:
         if name and self._peek() == "}":
             self._at += 1
-            return self._plain(name)
+            return self._look_up(name)
         known = self._variables
-        value = known.find(name) if isinstance(known, Watched) else known.get(name)
+        value = known.find(name) if isinstance(known, WatchedVariables) else known.get(name)
         match self._take():
             case ":":
                 operator = self._take()
                 if operator not in {"-", "+", "?"}:
                     raise _Reason(f"unsupported modifier ({operator}) in substitution")
-                return self._default(operator, name, value or None, "empty")
+                return self._apply_default(operator, name, value or None, "empty")
             case ("-" | "+" | "?") as operator if name:
-                return self._default(operator, name, value, "unset")
+                return self._apply_default(operator, name, value, "unset")
             case ("#" | "%") as operator if name:
                 return self._trim(operator, value or "")
             case "/" if name:
@@ -243,8 +247,8 @@ class _Expansion:
             case _:
                 raise _Reason("missing ':' in substitution")
 
-    def _default(self, operator: str, name: str, value: str | None, lacking: str) -> str:
-        word = self._until("}")
+    def _apply_default(self, operator: str, name: str, value: str | None, lacking: str) -> str:
+        word = self._expand_until("}")
         if operator == "-":
             return word if value is None else value
         if operator == "+":
@@ -257,7 +261,7 @@ class _Expansion:
         longest = self._peek() == operator
         if longest:
             self._at += 1
-        pattern = self._pattern(self._until("}", raw_escapes=True), greedy=longest)
+        pattern = self._compile_pattern(self._expand_until("}", raw_escapes=True), greedy=longest)
         if operator == "#":
             match = re.match(pattern, value, re.DOTALL)
             return value[match.end() :] if match else value
@@ -271,15 +275,15 @@ class _Expansion:
         every = self._peek() == "/"
         if every:
             self._at += 1
-        pattern = self._pattern(self._until("/", raw_escapes=True), greedy=True)
-        replacement = self._until("}")
+        pattern = self._compile_pattern(self._expand_until("/", raw_escapes=True), greedy=True)
+        replacement = self._expand_until("}")
         if not pattern:
             return value
         return re.sub(
             pattern, lambda _: replacement, value, count=0 if every else 1, flags=re.DOTALL
         )
 
-    def _pattern(self, text: str, *, greedy: bool) -> str:
+    def _compile_pattern(self, text: str, *, greedy: bool) -> str:
         out = ""
         position = 0
         while position < len(text):
@@ -301,25 +305,26 @@ _FAR = 3  # changed letters
 
 
 def find_near(name: str, known: Iterable[str]) -> str:
-    """The nearest, the first of several; empty when none is near, or when the name is known."""
+    """Return the most similar known name; "" if none is similar, or if `name` is known."""
     best, distance = "", _FAR
     for other in known:
         if other == name:
             return ""
         if abs(len(other) - len(name)) < distance:
-            found = _distance(name, other)
+            found = _count_edits(name, other)
             if found < distance:
                 best, distance = other, found
     return best
 
 
-def hint(name: str, known: Iterable[str], mark: str = "") -> str:
+def suggest_name(name: str, known: Iterable[str], mark: str = "") -> str:
+    """Return " (did you mean ...?)" with a similar known name after `mark`, or ""."""
     near = find_near(name, known)
     return f" (did you mean {mark}{near}?)" if near else ""
 
 
-def _distance(one: str, other: str) -> int:
-    """Letters to put in, take out or replace."""
+def _count_edits(one: str, other: str) -> int:
+    """Return the number of letters to insert, remove or replace."""
     row = list(range(len(other) + 1))
     for count, letter in enumerate(one, 1):
         before, row[0] = row[0], count

@@ -7,8 +7,8 @@ from sampan.lib.globbing import ANY, FOLDERS, STAR, Matcher, match_parts
 
 
 @lru_cache(maxsize=1024)
-def matcher(pattern: str, *, below: bool = False) -> Matcher:
-    """Whether a whole name matches; with `below` also names under one that does.
+def make_matcher(pattern: str, *, below: bool = False) -> Matcher:
+    """Return a test of whole names against a pattern; with `below`, names under a match pass too.
 
     Raises re.error for patterns that can't be read.
     """
@@ -16,7 +16,7 @@ def matcher(pattern: str, *, below: bool = False) -> Matcher:
 
 
 def _parts(pattern: str) -> list[str]:
-    """Regular expressions of one character each, and stars; classes negate with ^ only."""
+    """Split a pattern into stars and regular expressions of one character each."""
     found: list[str] = []
     position = 0
     while position < len(pattern):

@@ -1,4 +1,4 @@
-"""`.dockerignore`: which context paths are left out. Not gitignore: no basename matching.
+"""`.dockerignore`: the paths that a context leaves out. Unlike gitignore, it matches whole paths.
 
     # comment            only in column 1
     *.log                * and ? stay within one path element
@@ -13,12 +13,12 @@ import posixpath
 import re
 from collections.abc import Callable, Sequence
 
-from sampan.builder.dockerfile.glob import matcher
+from sampan.builder.dockerfile.glob import make_matcher
 from sampan.errors import InvalidArgument
 from sampan.lib.globbing import Matcher
 
 
-class BadPattern(InvalidArgument):
+class BadIgnorePattern(InvalidArgument):
     def __init__(self, pattern: str) -> None:
         super().__init__(f'illegal exclusion pattern: "{pattern}"')
 
@@ -43,15 +43,15 @@ class IgnoreRules:
         if keep:
             pattern = pattern[1:].strip()
             if not pattern:
-                raise BadPattern("!")
+                raise BadIgnorePattern("!")
         cleaned = posixpath.normpath(pattern)
         cleaned = cleaned.lstrip("/") or "."
         if cleaned == ".":
             return
         try:
-            matches = matcher(cleaned, below=True)
+            matches = make_matcher(cleaned, below=True)
         except re.error as error:
-            raise BadPattern(pattern) from error
+            raise BadIgnorePattern(pattern) from error
         self._rules.append((matches, keep))
 
     def __bool__(self) -> bool:
@@ -63,7 +63,7 @@ class IgnoreRules:
         return self.excluded if self and not any(keep for _, keep in self._rules) else None
 
     def excluded(self, path: str) -> bool:
-        """`path` is relative to the context root, without a leading ./ or /."""
+        """Return whether the rules leave out `path`, which is relative and has no leading "./"."""
         result = False
         for matches, keep in self._rules:
             if result == keep and matches(path):

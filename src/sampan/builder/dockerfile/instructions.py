@@ -24,6 +24,7 @@ class Command:
     shell_form: bool
 
     def argv(self, shell: tuple[str, ...]) -> list[str]:
+        """Return the program's arguments; in shell form they begin with `shell`."""
         if not self.shell_form:
             return list(self.words)
         return [*shell, *self.words] if self.words else [*shell, ""]
@@ -57,7 +58,7 @@ class Label(Instruction):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Run(Instruction):
+class RunInstruction(Instruction):
     """`network`, `security` and `devices` may ask for more than a build is allowed."""
 
     command: Command
@@ -69,7 +70,7 @@ class Run(Instruction):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Copy(Instruction):
+class CopyInstruction(Instruction):
     """COPY and, with `is_add`, ADD. `from_stage` is a stage's name or number, or an image.
 
     `unpack` is None when nothing was said: local archives are unpacked, downloads are not.

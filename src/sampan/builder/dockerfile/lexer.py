@@ -40,7 +40,7 @@ class Heredoc:
 
 @dataclass(frozen=True, slots=True)
 class LogicalLine:
-    """`comment` is what stands right above it."""
+    """One instruction; `comment` stands right above it."""
 
     text: str
     where: SourceRange
@@ -114,26 +114,27 @@ class _Reader:
             self._next += 1
             if not line or line.startswith("#"):
                 if line:
-                    self._hear(line[1:].strip())
+                    self._note_comment(line[1:].strip())
                 continue
-            text = self._continuations(line)
+            text = self._join_continuations(line)
             end = self._next
             if text.strip():
-                heredocs = self._heredocs(text, start)
+                heredocs = self._read_heredocs(text, start)
                 where = SourceRange(start + 1, self._next)
                 if self._gap:
                     self.gaps.append(SourceRange(end, end))
                 yield LogicalLine(text.strip(), where, heredocs, "\n".join(self._comment))
             self._comment = []
 
-    def _hear(self, comment: str) -> None:
-        """Empty comments part a comment from what is below; empty lines don't."""
+    def _note_comment(self, comment: str) -> None:
+        """Add a line to the current comment; an empty comment line begins a new one."""
         if comment:
             self._comment.append(comment)
         else:
             self._comment = []
 
-    def _continuations(self, line: str) -> str:
+    def _join_continuations(self, line: str) -> str:
+        """Return the line with its continuation lines, which are consumed."""
         text, more = self._cut(line)
         self._gap = False
         while more and self._next < len(self._physical):
@@ -149,12 +150,13 @@ class _Reader:
         return text
 
     def _cut(self, line: str) -> tuple[str, bool]:
+        """Remove a continuation mark from a line's end; also return whether there was one."""
         match = self._continues.search(line)
         if match is None:
             return line, False
         return line[: match.start()] + (match["kept"] or ""), True
 
-    def _heredocs(self, text: str, start: int) -> tuple[Heredoc, ...]:
+    def _read_heredocs(self, text: str, start: int) -> tuple[Heredoc, ...]:
         if "<<" not in text or not _TAKES_HEREDOC.match(text):
             return ()
         found = []
@@ -164,12 +166,12 @@ class _Reader:
                 continue
             name, _ = take_word(match[3], "\\")
             if name:
-                body = self._heredoc_body(name, strip_tabs=bool(match[2]), start=start)
+                body = self._read_heredoc_body(name, strip_tabs=bool(match[2]), start=start)
                 is_quoted = any(quote in match[3] for quote in "\"'")  # a backslash isn't a quote
                 found.append(Heredoc(name, word, body, expand=not is_quoted))
         return tuple(found)
 
-    def _heredoc_body(self, name: str, *, strip_tabs: bool, start: int) -> str:
+    def _read_heredoc_body(self, name: str, *, strip_tabs: bool, start: int) -> str:
         body: list[str] = []
         while self._next < len(self._physical):
             line = self._physical[self._next]
@@ -183,7 +185,7 @@ class _Reader:
 
 
 def split_words(text: str, escape: str) -> list[str]:
-    """Blank-separated words; blanks inside quotes or after the escape character don't separate."""
+    """Split a text at blanks outside of quotes; quotes and escapes stay as written."""
     words: list[str] = []
     word = ""
     quote = ""

@@ -1,9 +1,9 @@
-"""What is doubtful in a Dockerfile: warnings by rule, with BuildKit's names and words. Pure.
+"""Finds doubtful lines in a Dockerfile: warnings by rule, with BuildKit's names and words. Pure.
 
     lint(file, given, excluded=...) -> Linted(warnings, error)
 
 The rules here need the text only. Two need what a build knows and are written where it is known,
-with `warning` below: InvalidBaseImagePlatform, and UndefinedVar (the variables of the base image),
+with `make_warning` below: InvalidBaseImagePlatform, and UndefinedVar (the variables of the base image),
 which `undefined.py` finds for files that are only checked.
 The `check` directive, or the build argument of the same meaning, chooses:
 
@@ -18,15 +18,15 @@ from collections.abc import Callable, Iterator, Mapping
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.bases import (
     PLATFORM_ARGUMENTS,
-    expanded,
-    global_arguments,
+    expand_or_empty,
     is_reference,
+    list_global_arguments,
 )
-from sampan.builder.dockerfile.expand import Watched, expand, hint
-from sampan.builder.dockerfile.parser import Node
-from sampan.builder.dockerfile.rules import CHECK_ARGUMENT, Checks, Rule, parse_checks
+from sampan.builder.dockerfile.expand import WatchedVariables, expand, suggest_name
+from sampan.builder.dockerfile.parser import ParsedLine
+from sampan.builder.dockerfile.rules import CHECK_ARGUMENT, LintRule, RuleChoice, parse_checks
 from sampan.builder.dockerfile.source import SourceRange
-from sampan.builder.dockerfile.stages import Dockerfile, Stage
+from sampan.builder.dockerfile.stages import Dockerfile, DockerfileStage
 from sampan.builder.dockerfile.undefined import EnvironmentOf, find_by_values
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
@@ -37,8 +37,12 @@ _RESERVED = frozenset({"context", "scratch"})
 # No comment above an instruction says anything of these.
 _OF_FILE = frozenset(
     {
-        *(Rule.NoEmptyContinuation, Rule.ConsistentInstructionCasing, Rule.DuplicateStageName),
-        *(Rule.ReservedStageName, Rule.InvalidDefaultArgInFrom),
+        *(
+            LintRule.NoEmptyContinuation,
+            LintRule.ConsistentInstructionCasing,
+            LintRule.DuplicateStageName,
+        ),
+        *(LintRule.ReservedStageName, LintRule.InvalidDefaultArgInFrom),
     }
 )
 _ONE_PER_STAGE = {
@@ -57,7 +61,7 @@ _ANYTHING = "\0"  # a path that only patterns for everything match
 
 @dataclass(frozen=True, slots=True)
 class LintWarning:
-    rule: Rule
+    rule: LintRule
     message: str
     where: SourceRange
 
@@ -77,8 +81,8 @@ class LintFailed(InvalidArgument):
         self.where = linted.warnings[0].where
 
 
-def checks_of(file: Dockerfile, given: Mapping[str, str | None]) -> Checks:
-    """The build argument goes before the directive."""
+def choose_checks(file: Dockerfile, given: Mapping[str, str | None]) -> RuleChoice:
+    """Return the choice of rules in the build argument, or else in the file's directive."""
     return parse_checks(given.get(CHECK_ARGUMENT) or file.directives.get("check", ""))
 
 
@@ -89,17 +93,20 @@ def lint(
     excluded: Excluded | None = None,
     environment_of: EnvironmentOf | None = None,
 ) -> Linted:
-    """`given` are the client's build arguments; `excluded` says what .dockerignore leaves out, None
-    if it takes paths back in: then nobody can tell. `environment_of` is for UndefinedVar."""
-    checks = checks_of(file, given or {})
-    defaults = global_arguments(file, {})
-    found = [*_of_lines(file), *_of_froms(file, defaults), *_shells(file)]
+    """Return the warnings of the chosen rules, in the order of the file.
+
+    `given` are the build arguments. `excluded` tests a path against .dockerignore, for
+    CopyIgnoredFile; `environment_of` returns a base image's variables, for UndefinedVar.
+    """
+    checks = choose_checks(file, given or {})
+    defaults = list_global_arguments(file, {})
+    found = [*_check_lines(file), *_check_froms(file, defaults), *_check_shells(file)]
     if environment_of is not None:
         for rule, where, facts in find_by_values(file, environment_of, given or {}, defaults):
-            found.append(warning(rule, where, *facts))
-    found += _workdirs(file)
+            found.append(make_warning(rule, where, *facts))
+    found += _check_workdirs(file)
     for stage in file.stages:
-        found += _of_stage(stage, excluded)
+        found += _check_stage(stage, excluded)
     above = {node.where.first_line: checks.beside(node.comment) for node in file.nodes}
     wanted = [
         one
@@ -110,28 +117,28 @@ def lint(
     return Linted(tuple(wanted), checks.is_error)
 
 
-def warning(rule: Rule, where: SourceRange, *facts: object) -> LintWarning:
+def make_warning(rule: LintRule, where: SourceRange, *facts: object) -> LintWarning:
     return LintWarning(rule, rule.text.format(*facts), where)
 
 
 # --- lines ----------------------------------------------------------------------------------
 
 
-def _of_lines(file: Dockerfile) -> Iterator[LintWarning]:
+def _check_lines(file: Dockerfile) -> Iterator[LintWarning]:
     for where in file.gaps:
-        yield warning(Rule.NoEmptyContinuation, where)
+        yield make_warning(LintRule.NoEmptyContinuation, where)
     first = next(index for index, node in enumerate(file.nodes) if node.keyword == "FROM")
-    yield from _casing(file.nodes[first:])
+    yield from _check_casing(file.nodes[first:])
     stage_names = [stage.name for stage in file.stages]
     names = iter(stage_names)
     for node in file.nodes:
         own = next(names) if node.keyword == "FROM" else ""
-        yield from _of_node(node)
-        yield from _description(node, own)
+        yield from _check_node(node)
+        yield from _check_description(node, own)
 
 
-def _casing(nodes: tuple[Node, ...]) -> Iterator[LintWarning]:
-    """The casing of most lines is the file's; a tie is for upper case. Odd ones follow it too."""
+def _check_casing(nodes: tuple[ParsedLine, ...]) -> Iterator[LintWarning]:
+    """Warn of keywords whose case differs from most others'; a tie is for upper case."""
     shapes = Counter(
         "lowercase" if node.keyword_as_written.islower() else "uppercase"
         for node in nodes
@@ -142,30 +149,30 @@ def _casing(nodes: tuple[Node, ...]) -> Iterator[LintWarning]:
     for node in nodes:
         written = node.keyword_as_written
         if written != (written.lower() if is_lower else written.upper()):
-            yield warning(Rule.ConsistentInstructionCasing, node.where, written, majority)
+            yield make_warning(LintRule.ConsistentInstructionCasing, node.where, written, majority)
 
 
-def _of_node(node: Node) -> Iterator[LintWarning]:
+def _check_node(node: ParsedLine) -> Iterator[LintWarning]:
     match node.keyword:
         case "MAINTAINER":
-            yield warning(Rule.MaintainerDeprecated, node.where)
+            yield make_warning(LintRule.MaintainerDeprecated, node.where)
         case "ENV" | "LABEL" if node.rest and "=" not in node.rest.split(maxsplit=1)[0]:
-            yield warning(Rule.LegacyKeyValueFormat, node.where, node.keyword)
+            yield make_warning(LintRule.LegacyKeyValueFormat, node.where, node.keyword)
         case "EXPOSE":
             for word in node.words:
-                yield from _exposed(node, word)
+                yield from _check_port(node, word)
 
 
-def _exposed(node: Node, word: str) -> Iterator[LintWarning]:
+def _check_port(node: ParsedLine, word: str) -> Iterator[LintWarning]:
     proto = word.rpartition("/")[2] if "/" in word else ""
     if proto and "$" not in proto and not proto.islower():
-        yield warning(Rule.ExposeProtoCasing, node.where, word)
+        yield make_warning(LintRule.ExposeProtoCasing, node.where, word)
     if ":" in re.sub(r"\$\{[^}]*\}", "", word):
-        yield warning(Rule.ExposeInvalidFormat, node.where, word)
+        yield make_warning(LintRule.ExposeInvalidFormat, node.where, word)
 
 
-def _description(node: Node, stage_name: str) -> Iterator[LintWarning]:
-    """A comment right above a named stage or an ARG describes it, and begins with its name."""
+def _check_description(node: ParsedLine, stage_name: str) -> Iterator[LintWarning]:
+    """Warn of a comment above a named stage or an ARG that doesn't begin with its name."""
     if not node.comment:
         return
     names = []
@@ -176,80 +183,84 @@ def _description(node: Node, stage_name: str) -> Iterator[LintWarning]:
     first = node.comment.rpartition("\n")[2].partition(" ")[0]
     if names and first not in names:
         name = names[0] if len(names) == 1 else "<arg_key>"
-        yield warning(Rule.InvalidDefinitionDescription, node.where, node.keyword, name)
+        yield make_warning(LintRule.InvalidDefinitionDescription, node.where, node.keyword, name)
 
 
 # --- FROM -----------------------------------------------------------------------------------
 
 
-def _of_froms(file: Dockerfile, defaults: Mapping[str, str]) -> Iterator[LintWarning]:
+def _check_froms(file: Dockerfile, defaults: Mapping[str, str]) -> Iterator[LintWarning]:
     declared = {name: "" for arg in file.global_args for name, _ in arg.names}
     known = {**dict.fromkeys(PLATFORM_ARGUMENTS, "x"), **defaults}
     seen: set[str] = set()
-    for node, stage in zip(_froms(file), file.stages, strict=True):
-        yield from _stage_name(node, stage, seen)
+    for node, stage in zip(_list_froms(file), file.stages, strict=True):
+        yield from _check_stage_name(node, stage, seen)
         seen.add(stage.name)
-        yield from _platform(stage)
-        yield from _base(stage, {**declared, **known}, known, file.escape)
+        yield from _check_platform(stage)
+        yield from _check_base(stage, {**declared, **known}, known, file.escape)
 
 
-def _froms(file: Dockerfile) -> Iterator[Node]:
+def _list_froms(file: Dockerfile) -> Iterator[ParsedLine]:
     return (node for node in file.nodes if node.keyword == "FROM")
 
 
-def _stage_name(node: Node, stage: Stage, seen: set[str]) -> Iterator[LintWarning]:
+def _check_stage_name(
+    node: ParsedLine, stage: DockerfileStage, seen: set[str]
+) -> Iterator[LintWarning]:
     if not stage.name:
         return
     _, keyword, written = node.words
     if written != written.lower():
-        yield warning(Rule.StageNameCasing, node.where, written)
+        yield make_warning(LintRule.StageNameCasing, node.where, written)
     first = node.keyword_as_written
     if (first.isupper() and not keyword.isupper()) or (first.islower() and not keyword.islower()):
-        yield warning(Rule.FromAsCasing, node.where, keyword, first)
+        yield make_warning(LintRule.FromAsCasing, node.where, keyword, first)
     if stage.name in _RESERVED:
-        yield warning(Rule.ReservedStageName, node.where, stage.name)
+        yield make_warning(LintRule.ReservedStageName, node.where, stage.name)
     if stage.name in seen:
-        yield warning(Rule.DuplicateStageName, node.where, stage.name)
+        yield make_warning(LintRule.DuplicateStageName, node.where, stage.name)
 
 
-def _platform(stage: Stage) -> Iterator[LintWarning]:
+def _check_platform(stage: DockerfileStage) -> Iterator[LintWarning]:
     text, where = stage.base.platform, stage.base.where
     if text in {"$TARGETPLATFORM", "${TARGETPLATFORM}"}:
-        yield warning(Rule.RedundantTargetPlatform, where, text)
+        yield make_warning(LintRule.RedundantTargetPlatform, where, text)
     elif _CONSTANT_PLATFORM.fullmatch(text) and text.split("/")[1:2] != [""]:
         # A stage that says in its name for what it is may be one of several for a choice.
         if any(part in stage.name for part in text.split("/")):
             return
-        yield warning(Rule.FromPlatformFlagConstDisallowed, where, text)
+        yield make_warning(LintRule.FromPlatformFlagConstDisallowed, where, text)
 
 
-def _base(
-    stage: Stage, declared: Mapping[str, str], defaults: Mapping[str, str], escape: str
+def _check_base(
+    stage: DockerfileStage, declared: Mapping[str, str], defaults: Mapping[str, str], escape: str
 ) -> Iterator[LintWarning]:
     base = stage.base
     for word in (base.base, base.platform):
         missed: dict[str, str] = {}
-        expanded(word, Watched(defaults, missed, declared), escape)
+        expand_or_empty(word, WatchedVariables(defaults, missed, declared), escape)
         for name in missed:
-            yield warning(Rule.UndefinedArgInFrom, base.where, name, hint(name, declared))
+            yield make_warning(
+                LintRule.UndefinedArgInFrom, base.where, name, suggest_name(name, declared)
+            )
     try:
         by_default = expand(base.base, defaults, escape)
     except InvalidArgument:
         return  # the build says what is wrong with it
     if not is_reference(by_default):
-        yield warning(Rule.InvalidDefaultArgInFrom, base.where, base.base)
+        yield make_warning(LintRule.InvalidDefaultArgInFrom, base.where, base.base)
 
 
 # --- stages ---------------------------------------------------------------------------------
 
 
-def _goes_by_shell(step: kinds.Instruction) -> bool:
+def _is_shell_form(step: kinds.Instruction) -> bool:
     command = step.command if isinstance(step, kinds.Cmd | kinds.Entrypoint) else None
     return command is not None and command.shell_form and bool(command.words)
 
 
-def _shells(file: Dockerfile) -> Iterator[LintWarning]:
-    """Who has chosen a shell wants it, in the stages on top, too."""
+def _check_shells(file: Dockerfile) -> Iterator[LintWarning]:
+    """Warn of CMD and ENTRYPOINT in shell form, unless the stage or its base has a SHELL."""
     chosen: list[bool] = []
     for stage in file.stages:
         below = file.find_earlier(stage.base.base, stage.index)
@@ -257,13 +268,13 @@ def _shells(file: Dockerfile) -> Iterator[LintWarning]:
         for step in stage.instructions:
             has_shell = has_shell or isinstance(step, kinds.Shell)
             keyword = _PROGRAMS.get(type(step))
-            if keyword and not has_shell and _goes_by_shell(step):
-                yield warning(Rule.JSONArgsRecommended, step.where, keyword)
+            if keyword and not has_shell and _is_shell_form(step):
+                yield make_warning(LintRule.JSONArgsRecommended, step.where, keyword)
         chosen.append(has_shell)
 
 
-def _workdirs(file: Dockerfile) -> Iterator[LintWarning]:
-    """The first of a stage and of those below it; with variables in it only their values tell."""
+def _check_workdirs(file: Dockerfile) -> Iterator[LintWarning]:
+    """Warn of a relative first WORKDIR in a stage and its bases, unless it has variables."""
     has_one: list[bool] = []
     for stage in file.stages:
         below = file.find_earlier(stage.base.base, stage.index)
@@ -272,33 +283,33 @@ def _workdirs(file: Dockerfile) -> Iterator[LintWarning]:
         if first is None or has_one[-1]:
             continue
         has_one[-1] = True
-        path = expanded(first.path, {}, file.escape)
+        path = expand_or_empty(first.path, {}, file.escape)
         if "$" not in first.path and not path.startswith("/"):
-            yield warning(Rule.WorkdirRelativePath, first.where, path)
+            yield make_warning(LintRule.WorkdirRelativePath, first.where, path)
 
 
-def _of_stage(stage: Stage, excluded: Excluded | None) -> Iterator[LintWarning]:
+def _check_stage(stage: DockerfileStage, excluded: Excluded | None) -> Iterator[LintWarning]:
     for step in stage.instructions:
         match step:
             case kinds.Arg():
-                yield from _secrets("ARG", step.where, [name for name, _ in step.names])
+                yield from _check_secrets("ARG", step.where, [name for name, _ in step.names])
             case kinds.Env():
-                yield from _secrets("ENV", step.where, [name for name, _ in step.pairs])
-            case kinds.Copy() if excluded is not None and not step.from_stage:
-                yield from _ignored(step, excluded)
+                yield from _check_secrets("ENV", step.where, [name for name, _ in step.pairs])
+            case kinds.CopyInstruction() if excluded is not None and not step.from_stage:
+                yield from _check_ignored(step, excluded)
     for keyword, kind in _ONE_PER_STAGE.items():
         several = [step for step in stage.instructions if isinstance(step, kind)]
         for step in several[:-1]:
-            yield warning(Rule.MultipleInstructionsDisallowed, step.where, keyword)
+            yield make_warning(LintRule.MultipleInstructionsDisallowed, step.where, keyword)
 
 
-def _secrets(keyword: str, where: SourceRange, names: list[str]) -> Iterator[LintWarning]:
+def _check_secrets(keyword: str, where: SourceRange, names: list[str]) -> Iterator[LintWarning]:
     for name in names:
         if _SECRET.search(name) and not _HARMLESS.search(name):
-            yield warning(Rule.SecretsUsedInArgOrEnv, where, keyword, name)
+            yield make_warning(LintRule.SecretsUsedInArgOrEnv, where, keyword, name)
 
 
-def _ignored(step: kinds.Copy, excluded: Excluded) -> Iterator[LintWarning]:
+def _check_ignored(step: kinds.CopyInstruction, excluded: Excluded) -> Iterator[LintWarning]:
     inline = {heredoc.word for heredoc in step.heredocs}
     for source in step.sources:
         path = posixpath.normpath(source).strip("/")
@@ -306,4 +317,6 @@ def _ignored(step: kinds.Copy, excluded: Excluded) -> Iterator[LintWarning]:
             continue
         if excluded(_ANYTHING if path == "." or not path else path):
             verb = step.keyword.capitalize()
-            yield warning(Rule.CopyIgnoredFile, step.where, verb, posixpath.normpath(source))
+            yield make_warning(
+                LintRule.CopyIgnoredFile, step.where, verb, posixpath.normpath(source)
+            )

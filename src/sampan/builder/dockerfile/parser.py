@@ -27,7 +27,7 @@ _RUNS = re.compile(r"(?i)(?:ONBUILD|RUN|SHELL)\s")
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class ParsedLine:
     """`text` is the instruction as written, continuations joined; `rest` follows the flags."""
 
     keyword: str
@@ -45,15 +45,17 @@ class Node:
         return self.text[: len(self.keyword)]
 
 
-def parse_line(line: LogicalLine, escape: str) -> Node:
-    """Raises DockerfileSyntax."""
-    text = _to_unicode(line)
+def parse_line(line: LogicalLine, escape: str) -> ParsedLine:
+    """Split an instruction into keyword, flags and arguments. Raises DockerfileSyntax."""
+    text = _repair_unicode(line)
     pieces = text.split(maxsplit=1)
     keyword = pieces[0].upper()
     flags, rest = take_flags(pieces[1] if len(pieces) > 1 else "", escape)
     rest = rest.strip()
-    words, is_json = _SHAPES.get(keyword, _whole)(_Arguments(keyword, rest, escape, line.where))
-    return Node(
+    words, is_json = _SHAPES.get(keyword, _keep_whole)(
+        _Arguments(keyword, rest, escape, line.where)
+    )
+    return ParsedLine(
         keyword,
         text,
         line.where,
@@ -66,10 +68,11 @@ def parse_line(line: LogicalLine, escape: str) -> Node:
     )
 
 
-def _to_unicode(line: LogicalLine) -> str:
-    """Bytes that aren't UTF-8 may stand where only people read; U+FFFD is in their place then.
+def _repair_unicode(line: LogicalLine) -> str:
+    """Return the line with U+FFFD for bytes that aren't UTF-8.
 
-    A command or a path would be another one. Contents of files (here-documents) stay as they are.
+    Raises DockerfileSyntax for such bytes in a command or a path. Here-documents of COPY stay as
+    they are.
     """
     names_files = _COPIES.match(line.text) is not None
     told = line.text if names_files else "".join((line.text, *(one.body for one in line.heredocs)))
@@ -91,8 +94,8 @@ class _Arguments:
 Shaped = tuple[list[str], bool]
 
 
-def _json_list(arguments: _Arguments) -> list[str] | None:
-    """The list, or None when the text isn't one; a list of other things is an error."""
+def _find_json_list(arguments: _Arguments) -> list[str] | None:
+    """Return the arguments as a JSON list of strings, or None if they aren't a JSON list."""
     if not arguments.rest.startswith("["):
         return None
     try:
@@ -106,26 +109,26 @@ def _json_list(arguments: _Arguments) -> list[str] | None:
     return value
 
 
-def _whole(arguments: _Arguments) -> Shaped:
+def _keep_whole(arguments: _Arguments) -> Shaped:
     return ([arguments.rest] if arguments.rest else []), False
 
 
-def _words(arguments: _Arguments) -> Shaped:
+def _split_at_blanks(arguments: _Arguments) -> Shaped:
     return arguments.rest.split(), False
 
 
-def _json_or_words(arguments: _Arguments) -> Shaped:
-    value = _json_list(arguments)
+def _split_json_or_words(arguments: _Arguments) -> Shaped:
+    value = _find_json_list(arguments)
     return (arguments.rest.split(), False) if value is None else (value, True)
 
 
-def _command(arguments: _Arguments) -> Shaped:
-    value = _json_list(arguments)
-    return _whole(arguments) if value is None else (value, True)
+def _split_command(arguments: _Arguments) -> Shaped:
+    value = _find_json_list(arguments)
+    return _keep_whole(arguments) if value is None else (value, True)
 
 
-def _pairs(arguments: _Arguments) -> Shaped:
-    """Alternating names and values, quotes left as written."""
+def _split_pairs(arguments: _Arguments) -> Shaped:
+    """Return alternating names and values, with their quotes as written."""
     words = split_words(arguments.rest, arguments.escape)
     if not words:
         return [], False
@@ -146,31 +149,31 @@ def _pairs(arguments: _Arguments) -> Shaped:
     return found, False
 
 
-def _names(arguments: _Arguments) -> Shaped:
+def _split_names(arguments: _Arguments) -> Shaped:
     return split_words(arguments.rest, arguments.escape), False
 
 
-def _health(arguments: _Arguments) -> Shaped:
+def _split_health(arguments: _Arguments) -> Shaped:
     pieces = arguments.rest.split(maxsplit=1)
     if len(pieces) < 2:
         return pieces, False
     inner = _Arguments(arguments.keyword, pieces[1], arguments.escape, arguments.where)
-    words, is_json = _command(inner)
+    words, is_json = _split_command(inner)
     return [pieces[0], *words], is_json
 
 
 _SHAPES: dict[str, Callable[[_Arguments], Shaped]] = {
-    "ADD": _json_or_words,
-    "ARG": _names,
-    "CMD": _command,
-    "COPY": _json_or_words,
-    "ENTRYPOINT": _command,
-    "ENV": _pairs,
-    "EXPOSE": _words,
-    "FROM": _words,
-    "HEALTHCHECK": _health,
-    "LABEL": _pairs,
-    "RUN": _command,
-    "SHELL": _command,
-    "VOLUME": _json_or_words,
+    "ADD": _split_json_or_words,
+    "ARG": _split_names,
+    "CMD": _split_command,
+    "COPY": _split_json_or_words,
+    "ENTRYPOINT": _split_command,
+    "ENV": _split_pairs,
+    "EXPOSE": _split_at_blanks,
+    "FROM": _split_at_blanks,
+    "HEALTHCHECK": _split_health,
+    "LABEL": _split_pairs,
+    "RUN": _split_command,
+    "SHELL": _split_command,
+    "VOLUME": _split_json_or_words,
 }

@@ -14,7 +14,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 
 
-class Rule(Enum):
+class LintRule(Enum):
     """Experimental rules are silent unless the file's `check` directive asks for them."""
 
     StageNameCasing = (
@@ -144,25 +144,26 @@ class BadCheck(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True)
-class Checks:
+class RuleChoice:
     skipped: frozenset[str] = frozenset()
     experimental: frozenset[str] = frozenset()
     is_error: bool = False
 
-    def wants(self, rule: Rule) -> bool:
+    def wants(self, rule: LintRule) -> bool:
+        """Return whether the rule is to be reported."""
         if rule.experimental:
             return bool(self.experimental & {_ALL, rule.name})
         return not self.skipped & {_ALL, rule.name}
 
     def beside(self, comment: str) -> "Checks":
-        """For an instruction that has this comment above it."""
+        """Return the choice for an instruction that has this comment above it."""
         for line in comment.splitlines():
             if found := _ABOVE.match(line):
                 try:
                     own = parse_checks(found[1])
                 except BadCheck:
                     break
-                return Checks(
+                return RuleChoice(
                     self.skipped | own.skipped,
                     self.experimental | own.experimental,
                     self.is_error,
@@ -170,8 +171,8 @@ class Checks:
         return self
 
 
-def parse_checks(text: str) -> Checks:
-    """Raises BadCheck."""
+def parse_checks(text: str) -> RuleChoice:
+    """Parse the value of a `check` directive. Raises BadCheck."""
     names: dict[str, frozenset[str]] = {"skip": frozenset(), "experimental": frozenset()}
     is_error = False
     for option in filter(None, (part.strip() for part in text.split(";"))):
@@ -183,4 +184,4 @@ def parse_checks(text: str) -> Checks:
             is_error = value.strip().lower() in _TRUE
         else:
             raise BadCheck(option)
-    return Checks(names["skip"], names["experimental"], is_error)
+    return RuleChoice(names["skip"], names["experimental"], is_error)

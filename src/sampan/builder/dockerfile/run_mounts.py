@@ -1,4 +1,4 @@
-"""`RUN --mount=type=...,key=value`: the fields of one mount, and what they mean together.
+"""`RUN --mount=type=...,key=value`: parses and checks the fields of one mount.
 
 A mount is read in two steps, because values may hold variables: `read_mount` takes the fields
 apart when the Dockerfile is parsed (and refuses what no value could make right: `from` can't hold
@@ -29,7 +29,7 @@ class MountKind(StrEnum):
 
 
 class Sharing(StrEnum):
-    """What happens when two steps want one cache: both write, each has its own, one waits."""
+    """The outcome when two steps want one cache: both write, each has its own, or one waits."""
 
     SHARED = "shared"
     PRIVATE = "private"
@@ -42,8 +42,9 @@ class BadMount(InvalidArgument):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunMount:
-    """One mount, whole. `source_name` is a stage, a named context or an image; None for `mode`,
-    `uid` and `gid` means that nothing was said."""
+    """One checked mount. `source_name` is a stage, a named context or an image; `mode`, `uid` and
+    `gid` are None if not given.
+    """
 
     kind: MountKind = MountKind.BIND
     target: str = ""
@@ -62,7 +63,7 @@ class RunMount:
 
 @dataclass(frozen=True, slots=True)
 class MountFields:
-    """As written; `source_name` can't vary, `source` and `kind` may hold variables."""
+    """A mount as written; `source` and `kind` may hold variables, `source_name` may not."""
 
     fields: tuple[str, ...]
     source_name: str
@@ -89,7 +90,7 @@ _LENT = (MountKind.SECRET, MountKind.SSH)
 
 
 def read_mount(text: str) -> MountFields:
-    """Raises BadMount."""
+    """Split a mount into its fields, without expanding variables. Raises BadMount."""
     try:
         rows = list(csv.reader([text], strict=True))
     except csv.Error as error:
@@ -116,7 +117,7 @@ def read_mount(text: str) -> MountFields:
 
 
 def resolve_mount(raw: MountFields, expand: Expand) -> RunMount:
-    """Raises BadMount, and what `expand` raises."""
+    """Expand and check a mount's fields. Raises BadMount, and the failures of `expand`."""
     values: dict[str, tuple[str, str, str]] = {}
     readonly: bool | None = None
     for field in raw.fields:
@@ -124,36 +125,36 @@ def resolve_mount(raw: MountFields, expand: Expand) -> RunMount:
         value = value if name == "from" else expand(value)
         key = field.partition("=")[0].lower()
         if name in {"readonly", "readwrite"}:
-            given = _truth(key, value) if equals else True
+            given = _parse_bool(key, value) if equals else True
             readonly = given if name == "readonly" else not given
         else:
             values[name] = (key, value, equals)
-    return _checked(_mount(values), set(values), readonly)
+    return _complete(_make_mount(values), set(values), readonly)
 
 
-def _mount(values: dict[str, tuple[str, str, str]]) -> RunMount:
+def _make_mount(values: dict[str, tuple[str, str, str]]) -> RunMount:
     def text(name: str) -> str:
         return values[name][1] if name in values else ""
 
     def number(name: str, base: int) -> int | None:
-        return _number(name, text(name), base) if name in values else None
+        return _parse_number(name, text(name), base) if name in values else None
 
-    kind = _kind(text("type")) if "type" in values else MountKind.BIND
+    kind = _parse_kind(text("type")) if "type" in values else MountKind.BIND
     required = False
     if "required" in values:
         key, value, equals = values["required"]
-        _only(key, kind, _LENT)
-        required = _truth(key, value) if equals else True
+        _require_kind(key, kind, _LENT)
+        required = _parse_bool(key, value) if equals else True
     if "size" in values:
-        _only("size", kind, (MountKind.TMPFS,))
+        _require_kind("size", kind, (MountKind.TMPFS,))
     return RunMount(
         kind=kind,
         target=text(_TARGET),
         source=text(_SOURCE),
         source_name=text("from"),
         id=text("id"),
-        sharing=_sharing(text("sharing"), kind) if "sharing" in values else Sharing.SHARED,
-        size_bytes=_size(text("size")) if "size" in values else 0,
+        sharing=_parse_sharing(text("sharing"), kind) if "sharing" in values else Sharing.SHARED,
+        size_bytes=_parse_size(text("size")) if "size" in values else 0,
         mode=number("mode", 8),
         uid=number("uid", 10),
         gid=number("gid", 10),
@@ -162,8 +163,8 @@ def _mount(values: dict[str, tuple[str, str, str]]) -> RunMount:
     )
 
 
-def _checked(mount: RunMount, given: set[str], readonly: bool | None) -> RunMount:
-    """What the fields mean together."""
+def _complete(mount: RunMount, given: set[str], readonly: bool | None) -> RunMount:
+    """Check the fields against each other, and return the mount with its defaults."""
     if mount.kind in {MountKind.BIND, MountKind.TMPFS}:
         for name in ("mode", "uid", "gid"):
             if name in given:
@@ -172,7 +173,7 @@ def _checked(mount: RunMount, given: set[str], readonly: bool | None) -> RunMoun
         readonly = mount.kind not in {MountKind.CACHE, MountKind.TMPFS}
     mount = replace(mount, readonly=readonly)
     if mount.kind is MountKind.SECRET:
-        return _secret(mount)
+        return _complete_secret(mount)
     if mount.kind is MountKind.SSH:
         return replace(mount, id=mount.id or "default")
     if not mount.target:
@@ -182,8 +183,8 @@ def _checked(mount: RunMount, given: set[str], readonly: bool | None) -> RunMoun
     return mount
 
 
-def _secret(mount: RunMount) -> RunMount:
-    """`source` is another word for `id`; without any, the target's last element is the id."""
+def _complete_secret(mount: RunMount) -> RunMount:
+    """Fill in a secret's id, from `source` or the target's name, and its default target."""
     if mount.source_name:
         raise BadMount("secret mount should not have a from")
     if not (mount.source or mount.target or mount.id):
@@ -203,14 +204,14 @@ def _split(field: str) -> tuple[str, str, str]:
     return _ALIASES.get(name, name), equals, value
 
 
-def _kind(text: str) -> MountKind:
+def _parse_kind(text: str) -> MountKind:
     try:
         return MountKind(text)
     except ValueError:
         raise BadMount(f'unsupported mount type "{text}"') from None
 
 
-def _sharing(text: str, kind: MountKind) -> Sharing:
+def _parse_sharing(text: str, kind: MountKind) -> Sharing:
     if kind is not MountKind.CACHE:
         raise BadMount(f"invalid cache sharing set for {kind} mount")
     try:
@@ -219,25 +220,25 @@ def _sharing(text: str, kind: MountKind) -> Sharing:
         raise BadMount(f'unsupported sharing value "{text}"') from None
 
 
-def _only(key: str, kind: MountKind, allowed: Sequence[MountKind]) -> None:
+def _require_kind(key: str, kind: MountKind, allowed: Sequence[MountKind]) -> None:
     if kind not in allowed:
         raise BadMount(f"unexpected key '{key}' for mount type '{kind}'")
 
 
-def _truth(key: str, text: str) -> bool:
+def _parse_bool(key: str, text: str) -> bool:
     if text not in BOOLEANS:
         raise BadMount(f"invalid value for {key}: {text}")
     return BOOLEANS[text]
 
 
-def _size(text: str) -> int:
+def _parse_size(text: str) -> int:
     try:
         return parse_size_bytes(text)
     except ValueError:
         raise BadMount(f"invalid value for size: {text}") from None
 
 
-def _number(name: str, text: str, base: int) -> int:
+def _parse_number(name: str, text: str, base: int) -> int:
     digits = "01234567" if base == 8 else "0123456789"
     if not text or text.strip(digits) or len(text) > 12 or int(text, base) >= 1 << 32:
         raise BadMount(f"invalid value {text} for {name}")

@@ -1,4 +1,4 @@
-"""Where a piece of a Dockerfile stands, and the two ways in which its text can be wrong.
+"""Ranges of lines in a Dockerfile, and the two errors that name them.
 
 The wording follows the classic builder: a text that can't be split into instructions is
 "failed to parse Dockerfile: ...", an instruction that makes no sense is "dockerfile parse error on

@@ -1,4 +1,4 @@
-"""A whole Dockerfile: global ARGs, then stages; and which stages a target needs. Pure."""
+"""A whole Dockerfile: its global ARGs and stages, and the stages that a target needs. Pure."""
 
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
@@ -6,14 +6,14 @@ from collections.abc import Mapping, Sequence
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.decode import decode
 from sampan.builder.dockerfile.lexer import LogicalLine, lex
-from sampan.builder.dockerfile.parser import Node, parse_line
+from sampan.builder.dockerfile.parser import ParsedLine, parse_line
 from sampan.builder.dockerfile.source import BadInstruction, DockerfileSyntax, SourceRange
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)
-class Stage:
+class DockerfileStage:
     """`name` is lower case, empty when not given."""
 
     index: int
@@ -27,20 +27,22 @@ class Stage:
 
 @dataclass(frozen=True, slots=True)
 class Dockerfile:
-    """`nodes` are all its lines, as they were before they became instructions; `gaps` where
-    those with empty lines inside end; `directives` as written (`syntax`, `escape`, `check`);
-    `named` the indexes of stages by their names."""
+    """A parsed file. `nodes` are its lines before they became instructions; `gaps` are the ends of
+    instructions with empty lines inside; `named` has the indexes of stages by name.
+    """
 
     global_args: tuple[kinds.Arg, ...]
-    stages: tuple[Stage, ...]
+    stages: tuple[DockerfileStage, ...]
     escape: str
-    nodes: tuple[Node, ...] = ()
+    nodes: tuple[ParsedLine, ...] = ()
     gaps: tuple[SourceRange, ...] = ()
     directives: Mapping[str, str] = field(default_factory=dict)
     named: Mapping[str, Sequence[int]] = field(default_factory=dict)
 
     def up_to(self, target: str) -> int:
-        """Index of the stage to build. Raises TargetNotFound."""
+        """Return the index of the stage `target`, or of the last one for "". Raises
+        TargetNotFound.
+        """
         if not target:
             return len(self.stages) - 1
         for stage in self.stages:
@@ -50,44 +52,44 @@ class Dockerfile:
             return int(target)
         raise TargetNotFound(target)
 
-    def find_earlier(self, name: str, before: int) -> Stage | None:
-        """The stage that `name` (or number) means in stage `before`; None: it is an image."""
+    def find_earlier(self, name: str, before: int) -> DockerfileStage | None:
+        """Return the nearest stage of that name before the index `before`, or None."""
         indexes = self.named.get(name.lower(), ())
         place = bisect_left(indexes, before)
         return self.stages[indexes[place - 1]] if place else None
 
-    def needed(self, target: int, bases: Sequence[str]) -> tuple[Stage, ...]:
-        """The stages that `target` is made of, in order, itself last.
+    def needed(self, target: int, bases: Sequence[str]) -> tuple[DockerfileStage, ...]:
+        """Return the stages that `target` is made of, in order, itself last.
 
-        `bases` are the stages' base names, expanded.
+        `bases` are the expanded base names of all stages.
         """
         wanted = {target}
         for index in range(target, -1, -1):
             if index in wanted:
-                wanted |= self._inputs(self.stages[index], bases[index])
+                wanted |= self._list_inputs(self.stages[index], bases[index])
         return tuple(stage for stage in self.stages if stage.index in wanted)
 
-    def find_source(self, name: str, before: int) -> Stage | None:
-        """Like `find_earlier` for `--from`, which takes numbers too."""
+    def find_source(self, name: str, before: int) -> DockerfileStage | None:
+        """Return the stage that `--from=name` means, by name or number; None for an image."""
         if name.isdecimal() and int(name) < before:
             return self.stages[int(name)]
         return self.find_earlier(name, before)
 
-    def _inputs(self, stage: Stage, base: str) -> set[int]:
+    def _list_inputs(self, stage: DockerfileStage, base: str) -> set[int]:
         found = [self.find_earlier(base, stage.index)]
         found += [
             self.find_source(name, stage.index)
             for instruction in stage.instructions
-            for name in source_names(instruction)
+            for name in list_source_names(instruction)
         ]
         return {earlier.index for earlier in found if earlier is not None}
 
 
-def source_names(instruction: kinds.Instruction) -> tuple[str, ...]:
-    """What an instruction reads beside the context: stages, named contexts or images."""
-    if isinstance(instruction, kinds.Copy):
+def list_source_names(instruction: kinds.Instruction) -> tuple[str, ...]:
+    """Return the stages, named contexts and images that an instruction reads."""
+    if isinstance(instruction, kinds.CopyInstruction):
         return (instruction.from_stage,) if instruction.from_stage else ()
-    if isinstance(instruction, kinds.Run):
+    if isinstance(instruction, kinds.RunInstruction):
         return tuple(mount.source_name for mount in instruction.mounts if mount.source_name)
     return ()
 
@@ -103,7 +105,7 @@ class NoStage(InvalidArgument):
 
 
 def parse_dockerfile(text: str) -> Dockerfile:
-    """Raises DockerfileSyntax, BadInstruction, NoStage."""
+    """Parse a Dockerfile's text. Raises DockerfileSyntax, BadInstruction, NoStage."""
     lexed = lex(text)
     if not lexed.lines:
         raise DockerfileSyntax("file with no instructions")
@@ -126,7 +128,7 @@ def parse_dockerfile(text: str) -> Dockerfile:
     if not heads:
         raise NoStage
     stages = tuple(
-        Stage(index, head, tuple(body))
+        DockerfileStage(index, head, tuple(body))
         for index, (head, body) in enumerate(zip(heads, bodies, strict=True))
     )
     named: dict[str, list[int]] = {}
@@ -139,7 +141,7 @@ def parse_dockerfile(text: str) -> Dockerfile:
 
 
 def parse_trigger(expression: str) -> kinds.Instruction:
-    """One ONBUILD expression of a base image. Raises DockerfileSyntax, BadInstruction."""
+    """Parse one ONBUILD expression of a base image. Raises DockerfileSyntax, BadInstruction."""
     lexed = lex(expression)
     if len(lexed.lines) != 1:
         raise DockerfileSyntax(f"ONBUILD trigger should be a single expression: {expression}")
@@ -147,7 +149,7 @@ def parse_trigger(expression: str) -> kinds.Instruction:
 
 
 def parse_changes(changes: list[str]) -> tuple[kinds.Instruction, ...]:
-    """The `--change` lines of commit and import. Raises DockerfileSyntax, BadInstruction."""
+    """Parse the `--change` lines of commit and import. Raises DockerfileSyntax, BadInstruction."""
     found = []
     for number, change in enumerate(changes, 1):
         for line in lex(change).lines:
@@ -176,11 +178,14 @@ CHANGE_KEYWORDS = frozenset(  # moby builder/dockerfile validCommitCommands
 )
 
 
-_COUNTED = (kinds.Run, kinds.Copy, kinds.Workdir)
+_COUNTED = (kinds.RunInstruction, kinds.CopyInstruction, kinds.Workdir)
 
 
-class Places:
-    """`bases` are the stages' base names, expanded."""
+class StepNumbers:
+    """The numbers of steps in BuildKit's progress: `[2/3]`, or `[base 2/3]` with several stages.
+
+    Only FROM of an image, RUN, COPY, ADD and WORKDIR count. `bases` are the expanded base names.
+    """
 
     def __init__(self, file: Dockerfile, bases: Sequence[str]) -> None:
         self._places: dict[int, str] = {}  # by the instruction's identity: equal ones are two steps

@@ -1,4 +1,4 @@
-"""Which frontend a build file is for, found without reading it as a Dockerfile. Pure.
+"""Finds the frontend that a build file asks for, without reading it as a Dockerfile. Pure.
 
 # syntax=some/frontend:1 --option      in the first lines, among other directives
 // syntax=some/frontend:1              for languages with such comments
@@ -13,7 +13,7 @@ _SHEBANG = "#!"
 
 
 def find_syntax(text: str) -> tuple[str, str] | None:
-    """The frontend's name, and the whole line after `syntax=`."""
+    """Return the frontend's image and the whole line after `syntax=`, or None."""
     lines = text.removeprefix("\ufeff").splitlines()
     if lines and lines[0].startswith(_SHEBANG):
         lines = lines[1:]

@@ -1,5 +1,4 @@
-"""What only the values of variables tell of a file that isn't built: the rules UndefinedVar, and
-WorkdirRelativePath where the path holds variables.
+"""The lint rules that need the values of variables: UndefinedVar, and part of WorkdirRelativePath.
 
 A build finds the same while it lowers its instructions (lower/stage.py). Here the instructions are
 walked in order, with the variables that each leaves to the next. Of a base image whose environment
@@ -10,16 +9,16 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
 from sampan.builder.dockerfile import instructions as kinds
-from sampan.builder.dockerfile.expand import Watched, expand, expand_body
-from sampan.builder.dockerfile.rules import Rule
+from sampan.builder.dockerfile.expand import WatchedVariables, expand, expand_body
+from sampan.builder.dockerfile.rules import LintRule
 from sampan.builder.dockerfile.source import SourceRange
-from sampan.builder.dockerfile.stages import Dockerfile, Stage
+from sampan.builder.dockerfile.stages import Dockerfile, DockerfileStage
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, field
 
 # Of a base image by its name as written; None: not known.
 EnvironmentOf = Callable[[str], Mapping[str, str] | None]
-Found = tuple[Rule, SourceRange, tuple[str, ...]]
+Found = tuple[LintRule, SourceRange, tuple[str, ...]]
 Arguments = Mapping[str, str | None]
 
 
@@ -41,7 +40,10 @@ class _Scope:
 def find_by_values(
     file: Dockerfile, environment_of: EnvironmentOf, given: Arguments, defaults: Arguments
 ) -> Iterator[Found]:
-    """`given` are the client's arguments, `defaults` the global ones. The facts are the rule's."""
+    """Yield rule, place and message facts of each violation.
+
+    `given` are the client's build arguments, `defaults` the values of the global ARGs.
+    """
     after: list[_Scope | None] = []
     for stage in file.stages:
         below = file.find_earlier(stage.base.base, stage.index)
@@ -54,36 +56,38 @@ def find_by_values(
         elif known := after[below.index]:
             scope = _Scope(dict(known.values), set(known.declared), known.has_workdir)
         if scope is not None:
-            yield from _of_stage(stage, scope, _Arguments(given, defaults), file.escape)
+            yield from _check_stage(stage, scope, _Arguments(given, defaults), file.escape)
         after.append(scope)
 
 
-def _of_stage(stage: Stage, scope: _Scope, arguments: _Arguments, escape: str) -> Iterator[Found]:
-    """`scope` grows by what the stage defines."""
+def _check_stage(
+    stage: DockerfileStage, scope: _Scope, arguments: _Arguments, escape: str
+) -> Iterator[Found]:
+    """Yield the violations of one stage, and add its variables to `scope`."""
     for step in stage.instructions:
         missed: dict[str, str] = {}
         try:
-            _read(step, scope, Watched(scope.values, missed, scope.declared), escape)
+            _read(step, scope, WatchedVariables(scope.values, missed, scope.declared), escape)
         except InvalidArgument:
             continue  # the build says what is wrong with it
         if isinstance(step, kinds.Arg):
             _declare(step, scope, arguments, missed, escape)
         for name, near in sorted(missed.items()):
-            yield Rule.UndefinedVar, step.where, (name, near)
+            yield LintRule.UndefinedVar, step.where, (name, near)
         if isinstance(step, kinds.Env):
             pairs = ([expand(word, scope.values, escape) for word in pair] for pair in step.pairs)
             scope.values.update([(name, value) for name, value in pairs])
         if isinstance(step, kinds.Workdir):
             path = expand(step.path, scope.values, escape)
             if "$" in step.path and not scope.has_workdir and not path.startswith("/"):
-                yield Rule.WorkdirRelativePath, step.where, (path,)
+                yield LintRule.WorkdirRelativePath, step.where, (path,)
             scope.has_workdir = True
 
 
-def _read(step: kinds.Instruction, scope: _Scope, variables: Watched, escape: str) -> None:
-    for word in _words(step):
+def _read(step: kinds.Instruction, scope: _Scope, variables: WatchedVariables, escape: str) -> None:
+    for word in _list_words(step):
         expand(word, variables, escape)
-    for body in _bodies(step):
+    for body in _list_bodies(step):
         expand_body(body, variables, escape)
 
 
@@ -94,28 +98,30 @@ def _declare(
     missed: dict[str, str],
     escape: str,
 ) -> None:
-    """One after another: each default sees the names before it."""
+    """Add an ARG's names to `scope`, in order: each default sees the names before it."""
     for name, default in step.names:
         value = arguments.given.get(name)
         if value is None and default is None:
             value = arguments.defaults.get(name)
         elif value is None and default is not None:
             with suppress(InvalidArgument):  # the build says what is wrong with it
-                value = expand(default, Watched(scope.values, missed, scope.declared), escape)
+                value = expand(
+                    default, WatchedVariables(scope.values, missed, scope.declared), escape
+                )
         scope.declared.add(name)
         if value is not None:
             scope.values[name] = value
 
 
-def _words(step: kinds.Instruction) -> Iterator[str]:
-    """All that is expanded at build time and watched; an ARG's defaults are read one by one."""
+def _list_words(step: kinds.Instruction) -> Iterator[str]:
+    """Yield the words of an instruction that are expanded, except the defaults of ARG."""
     match step:
         case kinds.Env() | kinds.Label():
             yield from (word for pair in step.pairs for word in pair)
-        case kinds.Run():
+        case kinds.RunInstruction():
             for mount in step.mounts:
                 yield from (each.partition("=")[2] for each in mount.fields)
-        case kinds.Copy():
+        case kinds.CopyInstruction():
             inline = {heredoc.word for heredoc in step.heredocs}
             yield from (source for source in step.sources if source not in inline)
             yield from (step.destination, step.chown, step.chmod, step.checksum)
@@ -129,6 +135,6 @@ def _words(step: kinds.Instruction) -> Iterator[str]:
             yield step.signal
 
 
-def _bodies(step: kinds.Instruction) -> Iterator[str]:
-    if isinstance(step, kinds.Copy):
+def _list_bodies(step: kinds.Instruction) -> Iterator[str]:
+    if isinstance(step, kinds.CopyInstruction):
         yield from (heredoc.body for heredoc in step.heredocs if heredoc.expand)

@@ -11,16 +11,19 @@ from collections.abc import Callable, Sequence
 
 from sampan.builder.graph import Vertex
 from sampan.builder.llb.errors import BadDefinition
-from sampan.builder.llb.files import Action
+from sampan.builder.llb.files import PlannedAction
 from sampan.lib.dataclass import KW_ONLY, dataclass, field
 from sampan.wire.buildkit.llb import FileAction
 
-Make = Callable[[Sequence[Action], Sequence[Vertex], str], Vertex]
+Make = Callable[[Sequence[PlannedAction], Sequence[Vertex], str], Vertex]
 
 
 @dataclass(slots=True, eq=False, repr=False)
 class ActionLowering:
-    """`as_state` makes something to build on of an input, `make` a vertex of actions in a row."""
+    """Turns file actions into vertices.
+
+    `as_state` converts an input to a base image; `make` returns one vertex for a chain of actions.
+    """
 
     actions: Sequence[FileAction]
     inputs: Sequence[Vertex]
@@ -31,31 +34,31 @@ class ActionLowering:
     _made: dict[int, Vertex] = field(default_factory=dict)
 
     def outputs(self) -> dict[int, Vertex]:
-        """Raises BadDefinition."""
+        """Return the vertex of each output, by its number. Raises BadDefinition."""
         return {
-            action.output: self._after(place)
+            action.output: self._lower_action(place)
             for place, action in enumerate(self.actions)
             if action.output >= 0
         }
 
-    def _after(self, place: int) -> Vertex:
-        """The state that an action leaves."""
+    def _lower_action(self, place: int) -> Vertex:
+        """Return the vertex of the state that the action at `place` leaves."""
         if place in self._made:
             return self._made[place]
-        row = self._row(place)
+        row = self._list_chain(place)
         first = row[0].input
         base = self.scratch if first < 0 else self.as_state(self.inputs[first])
         sources: list[Vertex] = []
         steps = []
         for action in row:
             if action.copy is not None:
-                sources.append(self._source(action.secondaryInput, place))
-            steps.append(Action(action, len(sources) if action.copy is not None else 0))
-        vertex = self._made[place] = self.make(steps, (base, *sources), _told(row))
+                sources.append(self._find_source(action.secondaryInput, place))
+            steps.append(PlannedAction(action, len(sources) if action.copy is not None else 0))
+        vertex = self._made[place] = self.make(steps, (base, *sources), _describe_actions(row))
         return vertex
 
-    def _row(self, place: int) -> list[FileAction]:
-        """An action with those before it that it goes on with."""
+    def _list_chain(self, place: int) -> list[FileAction]:
+        """Return an action with the earlier ones that it continues, in order."""
         row = [self.actions[place]]
         while row[0].input >= len(self.inputs):
             before = row[0].input - len(self.inputs)
@@ -64,13 +67,13 @@ class ActionLowering:
             place = before
         return row
 
-    def _source(self, number: int, place: int) -> Vertex:
+    def _find_source(self, number: int, place: int) -> Vertex:
         if number < 0:
             return self.scratch
         if number < len(self.inputs):
             return self.inputs[number]
         _check_order(number - len(self.inputs), place)
-        return self._after(number - len(self.inputs))
+        return self._lower_action(number - len(self.inputs))
 
 
 def _check_order(before: int, place: int) -> None:
@@ -78,7 +81,7 @@ def _check_order(before: int, place: int) -> None:
         raise BadDefinition("an input that its action can't have")
 
 
-def _told(row: Sequence[FileAction]) -> str:
+def _describe_actions(row: Sequence[FileAction]) -> str:
     words = []
     for one in row:
         if one.copy is not None:

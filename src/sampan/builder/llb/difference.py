@@ -17,9 +17,12 @@ _SECOND_NS = 1_000_000_000
 _GONE = None
 
 
-class Difference:
-    """`layer` is the directory of the only layer that `upper` has on top of `lower`, if that is
-    what it is: other folders needn't be looked into. All methods block."""
+class TreeDifference:
+    """Compares two trees. All methods block.
+
+    If `upper` is `lower` with one more layer, `layer` is its directory, and only its names are
+    compared.
+    """
 
     def __init__(self, lower: Path, upper: Path, layer: Path | None) -> None:
         self._lower, self._upper = map(os.fspath, (lower, upper))
@@ -29,10 +32,11 @@ class Difference:
         self.is_whole_layer = layer is not None  # after `find`: all of the layer counts
 
     def find(self) -> None:
+        """Compare the trees, and remember the changes for `write`."""
         self._compare_folder("", is_inside=self._layer is not None)
 
     def write(self, into: Path) -> None:
-        """What `find` has found; `into` is an empty directory."""
+        """Write the changes into the empty directory `into`, as a layer."""
         target = os.fspath(into)
         links: dict[tuple[int, int], str] = {}
         for path, found in self._changes.items():
@@ -49,7 +53,9 @@ class Difference:
             shutil.copystat(self._upper + folder, target + folder)
 
     def _compare_folder(self, path: str, *, is_inside: bool) -> None:
-        """`path` is "" or begins with "/"; `is_inside`: only names in the layer may differ."""
+        """Compare the entries of `path` ("" or "/..."); with `is_inside` only those in the
+        layer.
+        """
         own = f"{self._layer}{path}"
         if is_inside and is_opaque(own):
             self.is_whole_layer = is_inside = False
@@ -81,7 +87,7 @@ class Difference:
             now.st_mode,
             now.st_uid,
             now.st_gid,
-        ) and _attributes(self._lower + path) == _attributes(self._upper + path)
+        ) and _read_xattrs(self._lower + path) == _read_xattrs(self._upper + path)
 
     def _is_same(self, path: str, was: os.stat_result, now: os.stat_result) -> bool:
         if not self._has_same_attributes(path, was, now) or was.st_rdev != now.st_rdev:
@@ -94,7 +100,7 @@ class Difference:
         return not stat.S_ISREG(now.st_mode) or filecmp.cmp(old, new, shallow=False)
 
     def _make_folders(self, path: str, target: str) -> None:
-        """Those above `path` and, if it is one, itself, as they are in the upper tree."""
+        """Make the folders above `path`, and `path` if it is one, as the upper tree has them."""
         found = self._changes[path]
         whole = f"{path}/" if found is not None and stat.S_ISDIR(found.st_mode) else path
         for end in (place for place, letter in enumerate(whole) if letter == "/" and place):
@@ -105,8 +111,8 @@ class Difference:
                 self._folders.append(folder)
 
 
-def hides_folders(layer: Path) -> bool:
-    """Whether there is an opaque one in it. Blocks."""
+def has_opaque_folder(layer: Path) -> bool:
+    """Return whether a layer has an opaque folder, which hides those below. Blocks."""
     return any(is_opaque(folder) for folder, _, _ in os.walk(layer))
 
 
@@ -136,13 +142,13 @@ def _list(path: str) -> list[str]:
 
 
 def _has_same_time(was_ns: int, now_ns: int) -> bool:
-    """Archives have whole seconds."""
+    """Return whether two times agree; whole seconds count if one may come from an archive."""
     if was_ns % _SECOND_NS and now_ns % _SECOND_NS:
         return was_ns == now_ns
     return was_ns // _SECOND_NS == now_ns // _SECOND_NS
 
 
-def _attributes(path: str) -> dict[str, bytes]:
+def _read_xattrs(path: str) -> dict[str, bytes]:
     names = os.listxattr(path, follow_symlinks=False)
     return {
         name: os.getxattr(path, name, follow_symlinks=False)

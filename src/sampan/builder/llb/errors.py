@@ -1,4 +1,4 @@
-"""What is wrong with a definition."""
+"""The error for a wrong LLB definition."""
 
 from sampan.errors import InvalidArgument
 

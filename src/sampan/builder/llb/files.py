@@ -10,18 +10,18 @@ from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from sampan.builder.cache_keys import Key, cache_key
+from sampan.builder.cache_keys import CacheKey, make_cache_key
 from sampan.builder.directory import DirectoryTree
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.exporters import StepRecord
 from sampan.builder.modes import parse_mode
-from sampan.builder.ops.tools import Parts
+from sampan.builder.ops.tools import StepTools
 from sampan.builder.owner import resolve_owner
-from sampan.builder.placing import Placement, place
+from sampan.builder.placing import CopyRules, place
 from sampan.builder.progress import Emit
-from sampan.builder.results import Files, Result, State, state_of
-from sampan.builder.selection import Selected, content_hash, match_paths, select
-from sampan.builder.trees import Tree, resolve
+from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
+from sampan.builder.selection import Selected, hash_selection, match_paths, select
+from sampan.builder.trees import FileTree, resolve
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import dataclass, replace
 from sampan.linux.beneath import make_dirs_beneath, resolve_beneath
@@ -45,7 +45,7 @@ class MissingFolder(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True)
-class Action:
+class PlannedAction:
     """`source` is the number of the vertex input that a copy reads, 0 for none."""
 
     wanted: FileAction
@@ -54,26 +54,26 @@ class Action:
 
 @dataclass(slots=True, eq=False, repr=False)
 class LlbFileOp:
-    """Its first input is the state that the actions change."""
+    """Applies file actions to its first input."""
 
-    actions: Sequence[Action]
+    actions: Sequence[PlannedAction]
     record: StepRecord
-    parts: Parts
+    parts: StepTools
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         parts = []
         for action in self.actions:
             hashed = ""
             if action.wanted.copy is not None:
                 async with self.parts.workspaces.open_tree(inputs[action.source]) as tree:
                     chosen = await self.parts.workers.run(_select, tree, action.wanted.copy)
-                    hashed = await self.parts.workers.run(content_hash, chosen) if chosen else ""
+                    hashed = await self.parts.workers.run(hash_selection, chosen) if chosen else ""
             parts.append([encode(replace(action.wanted, input=0, secondaryInput=0)).hex(), hashed])
-        return cache_key("llb-files", inputs[0].identity, *parts)
+        return make_cache_key("llb-files", inputs[0].identity, *parts)
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         base = inputs[0]
-        state = State() if isinstance(base, Files) else state_of(base)
+        state = ImageState() if isinstance(base, SourceFiles) else require_state(base)
         async with AsyncExitStack() as stack:
             work = await stack.enter_async_context(self.parts.workspaces.writable(state))
             for action in self.actions:
@@ -81,13 +81,13 @@ class LlbFileOp:
                 if action.wanted.copy is not None:
                     opened = self.parts.workspaces.open_tree(inputs[action.source])
                     tree = await stack.enter_async_context(opened)
-                await self.parts.workers.run(_act, work.path, action.wanted, tree)
+                await self.parts.workers.run(_apply_action, work.path, action.wanted, tree)
             layer = await work.commit()
             return await self.parts.commit(state, layer, self.record)
 
 
-def _select(tree: Tree, copy: CopyAction) -> list[Selected]:
-    """Whole directories go by their name, unless only their contents are meant."""
+def _select(tree: FileTree, copy: CopyAction) -> list[Selected]:
+    """Return the entries that a copy takes, with its patterns. Raises InvalidArgument."""
     if copy.allowWildcard and _MAGIC.search(copy.src):
         found = select(tree, copy.src, keyword="copy", from_context=False)
     else:
@@ -102,8 +102,8 @@ def _select(tree: Tree, copy: CopyAction) -> list[Selected]:
     return [replace(one, excluded=excluded, included=included) for one in found]
 
 
-def _find_exactly(tree: Tree, path: str) -> Selected:
-    """`*` is a letter like others here."""
+def _find_exactly(tree: FileTree, path: str) -> Selected:
+    """Return the entry at `path`, in which `*` is an ordinary letter."""
     found = resolve(tree, path.strip("/"))
     if found is None:
         raise InvalidArgument(f"lstat {path}: no such file or directory")
@@ -111,8 +111,8 @@ def _find_exactly(tree: Tree, path: str) -> Selected:
     return Selected(tree, found.path, name, found.entry, called=path.strip("/"))
 
 
-def _act(root: Path, action: FileAction, tree: Tree | None) -> None:
-    """Blocks."""
+def _apply_action(root: Path, action: FileAction, tree: FileTree | None) -> None:
+    """Apply one action below `root`; `tree` is the source of a copy. Blocks."""
     if action.copy is not None:
         assert tree is not None
         _copy(root, action.copy, tree)
@@ -124,9 +124,9 @@ def _act(root: Path, action: FileAction, tree: Tree | None) -> None:
         _remove_all(root, action.rm)
     elif action.symlink is not None:
         link = action.symlink
-        path = _parent(root, link.newpath) / Path(link.newpath).name
+        path = _resolve_parent(root, link.newpath) / Path(link.newpath).name
         path.symlink_to(link.oldpath)
-        owner = resolve_owner(root, _owner(link.owner) or "0:0")
+        owner = resolve_owner(root, _format_owner(link.owner) or "0:0")
         os.chown(path, *owner, follow_symlinks=False)
         _set_time(path, link.timestamp)
     else:
@@ -140,7 +140,7 @@ def _make_file(root: Path, making: FileMaking) -> None:
     if not target.parent.is_dir():
         raise MissingFolder("open", making.path)
     target.write_bytes(making.data)
-    _finish(root, target, making.mode or 0o644, making.owner)
+    _set_owner_and_mode(root, target, making.mode or 0o644, making.owner)
     _set_time(target, making.timestamp)
 
 
@@ -148,7 +148,7 @@ def _make_directory(root: Path, folder: DirectoryMaking) -> None:
     target = resolve_beneath(root, folder.path)
     if target.is_dir():
         return
-    owner = resolve_owner(root, _owner(folder.owner) or "0:0")
+    owner = resolve_owner(root, _format_owner(folder.owner) or "0:0")
     mode = (folder.mode or 0o755) & 0o777
     if folder.makeParents:
         make_dirs_beneath(root, folder.path, mode=mode, owner=owner)
@@ -156,11 +156,11 @@ def _make_directory(root: Path, folder: DirectoryMaking) -> None:
         if not target.parent.is_dir():
             raise MissingFolder("mkdir", folder.path)
         target.mkdir()
-        _finish(root, target, mode, folder.owner)
+        _set_owner_and_mode(root, target, mode, folder.owner)
     _set_time(target, folder.timestamp)
 
 
-def _copy(root: Path, copy: CopyAction, tree: Tree) -> None:
+def _copy(root: Path, copy: CopyAction, tree: FileTree) -> None:
     chosen = _select(tree, copy)
     target = resolve_beneath(root, copy.dest)
     destination = copy.dest or "/"
@@ -171,10 +171,10 @@ def _copy(root: Path, copy: CopyAction, tree: Tree) -> None:
         chosen = [replace(chosen[0], above=(target.name,))]
         destination = f"/{target.parent.relative_to(root)}/"
     mode = copy.modeStr or (f"{copy.mode & 0o7777:o}" if copy.mode >= 0 else "")
-    placement = Placement(
+    placement = CopyRules(
         keyword="copy",
         destination=destination,
-        chown=_owner(copy.owner),
+        chown=_format_owner(copy.owner),
         chmod=parse_mode(mode) if mode else None,
         keep_owner=True,
         unpack=copy.attemptUnpack,
@@ -198,8 +198,8 @@ def _remove_all(root: Path, removal: Removal) -> None:
 
 
 def _remove(root: Path, path: str, *, missing: bool) -> None:
-    """The name itself, wherever a link there leads."""
-    target = _parent(root, path) / Path(path).name
+    """Remove a file or a tree, without following a last link; `missing` allows its absence."""
+    target = _resolve_parent(root, path) / Path(path).name
     if not os.path.lexists(target):
         if not missing:
             raise InvalidArgument(f"remove {path}: no such file or directory")
@@ -209,7 +209,7 @@ def _remove(root: Path, path: str, *, missing: bool) -> None:
         target.unlink()
 
 
-def _parent(root: Path, path: str) -> Path:
+def _resolve_parent(root: Path, path: str) -> Path:
     name = Path(path).name
     if name in {"", "..", "."}:
         raise InvalidArgument(f"invalid path {path!r}")
@@ -221,22 +221,22 @@ def _set_time(path: Path, time_ns: int) -> None:
         os.utime(path, ns=(time_ns, time_ns), follow_symlinks=False)
 
 
-def _finish(root: Path, target: Path, mode: int, owner: Owner | None) -> None:
-    chown = _owner(owner)
+def _set_owner_and_mode(root: Path, target: Path, mode: int, owner: Owner | None) -> None:
+    chown = _format_owner(owner)
     if chown:
         os.chown(target, *resolve_owner(root, chown))
     target.chmod(mode & 0o7777)
 
 
-def _owner(owner: Owner | None) -> str:
-    """As --chown has it."""
+def _format_owner(owner: Owner | None) -> str:
+    """Return the owner in the form of --chown, or ""."""
     if owner is None:
         return ""
-    user, group = _user(owner.user), _user(owner.group)
+    user, group = _format_user(owner.user), _format_user(owner.group)
     return f"{user or 0}:{group}" if group else user
 
 
-def _user(user: User | None) -> str:
+def _format_user(user: User | None) -> str:
     if user is None:
         return ""
     return user.byName.name if user.byName is not None else str(user.byID)

@@ -11,20 +11,25 @@ configuration is no part of LLB: clients give it at the end.
 
 from collections.abc import Callable, Sequence
 
-from sampan.builder.cache_keys import Key
+from sampan.builder.cache_keys import CacheKey
 from sampan.builder.exporters import StepRecord
-from sampan.builder.graph import Op, StepLabel, Vertex
+from sampan.builder.graph import Operation, StepLabel, Vertex
 from sampan.builder.llb.actions import ActionLowering
 from sampan.builder.llb.errors import BadDefinition
-from sampan.builder.llb.files import Action, LlbFileOp
+from sampan.builder.llb.files import LlbFileOp, PlannedAction
 from sampan.builder.llb.programs import ProgramResult, SharedRun, find_root, plan_program
-from sampan.builder.llb.stacks import LlbDiffOp, LlbMergeOp, Stacks
-from sampan.builder.ops.exec import ROOT
-from sampan.builder.ops.exec import ExecOp as RunOp
-from sampan.builder.ops.source import BaseImages, Context, ContextSource, ImageSource, ScratchSource
-from sampan.builder.ops.tools import Parts
+from sampan.builder.llb.stacks import LayerStacker, LlbDiffOp, LlbMergeOp
+from sampan.builder.ops.exec import ROOT, RunOp
+from sampan.builder.ops.source import (
+    BaseImages,
+    BuildContext,
+    ContextSource,
+    ImageSource,
+    ScratchSource,
+)
+from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
-from sampan.builder.results import Result, State
+from sampan.builder.results import ImageState, VertexResult
 from sampan.errors import Unsupported
 from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import sha256_of
@@ -40,13 +45,13 @@ _LIMIT = 10_000
 _NAME = "llb.customname"
 _WHOLE = FileAction(copy=CopyAction(src="/", dest="/", mode=-1, dirCopyContents=True))
 
-ContextOf = Callable[[SourceOp], Context]
+ContextOf = Callable[[SourceOp], BuildContext]
 Outputs = dict[int, Vertex]
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
-    """What a definition says about an operation, beside what it does."""
+class OpDescription:
+    """A definition's metadata about one operation."""
 
     digest: str = ""
     name: str = ""
@@ -60,23 +65,27 @@ class _Lowered:
     op: LlbOp
     inputs: Sequence[Vertex]
     asked: frozenset[int]
-    told: Told
+    told: OpDescription
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class LlbLowering:
-    """`contexts` gives the files of what is no image."""
+    """Turns a definition into vertices. `contexts` returns the files of sources that aren't
+    images.
+    """
 
-    parts: Parts
+    parts: StepTools
     images: BaseImages
     contexts: ContextOf
     _number: int = 0
     _total: int = 0
 
     def lower(self, definition: Definition) -> Vertex:
-        """The result, which is a state. Raises BadDefinition, Unsupported."""
+        """Return the vertex of the definition's result, which is a state. Raises BadDefinition,
+        Unsupported.
+        """
         if not definition.ops:
-            return self._scratch()
+            return self._make_scratch()
         if not 1 < len(definition.ops) <= _LIMIT:
             raise BadDefinition(f"{len(definition.ops)} operations")
         known: dict[str, Outputs] = {}
@@ -88,66 +97,74 @@ class LlbLowering:
         try:
             for op, data in zip(ops[:-1], definition.ops, strict=False):
                 digest = sha256_of(data)
-                told = _told(definition, digest)
-                one = _Lowered(op, _inputs(op, known), frozenset(asked.get(digest, ())), told)
+                told = _describe_op(definition, digest)
+                one = _Lowered(op, _list_inputs(op, known), frozenset(asked.get(digest, ())), told)
                 known[digest] = self._lower(one)
-            return self._as_state(_inputs(ops[-1], known)[0])
+            return self._as_state(_list_inputs(ops[-1], known)[0])
         except IndexError:
             raise BadDefinition("an input that its operation doesn't have") from None
 
-    def as_image(self, state: State) -> State:
-        """An empty state can't be exported, an image without layers can. Blocks."""
+    def as_image(self, state: ImageState) -> ImageState:
+        """Return the state, or for an empty one an image without layers, which can be exported.
+        Blocks.
+        """
         if state.image is not None:
             return state
-        return self.parts.exporter.stack((), 0, self._record("scratch"))
+        return self.parts.exporter.stack((), 0, self._make_record("scratch"))
 
     def _lower(self, one: _Lowered) -> Outputs:
         op, inputs = one.op, one.inputs
         if op.source is not None:
-            return {0: self._source(op.source, parse_llb_platform(op.platform), one.told)}
+            return {0: self._lower_source(op.source, parse_llb_platform(op.platform), one.told)}
         if op.exec is not None:
-            return self._exec(one)
+            return self._lower_exec(one)
         if op.file is not None:
             return ActionLowering(
                 op.file.actions,
                 inputs,
-                scratch=self._scratch(),
+                scratch=self._make_scratch(),
                 as_state=self._as_state,
                 make=self._make_files(one.told),
             ).outputs()
         if op.merge is not None:
             states = [self._as_state(inputs[merged.input]) for merged in op.merge.inputs]
-            return {0: self._vertex(LlbMergeOp(self._stacks("merge")), states, "merge", one.told)}
+            return {
+                0: self._make_vertex(
+                    LlbMergeOp(self._make_stacks("merge")), states, "merge", one.told
+                )
+            }
         if op.diff is not None:
-            return {0: self._diff(op.diff, inputs, one.told)}
+            return {0: self._lower_diff(op.diff, inputs, one.told)}
         if op.passthrough is not None:
             return self._pass_on(unpack_integers(op.passthrough.outputs), inputs)
         raise Unsupported("this operation of LLB is not supported")
 
-    def _source(self, source: SourceOp, platform: Platform | None, told: Told) -> Vertex:
+    def _lower_source(
+        self, source: SourceOp, platform: Platform | None, told: OpDescription
+    ) -> Vertex:
         if not source.identifier.startswith(_IMAGE):
             return Vertex(ContextSource(self.contexts(source), whole=True), shows_result=False)
         name = source.identifier.removeprefix(_IMAGE).removeprefix(RESULT)
         pull = source.attrs.get("image.resolvemode") == "pull"
         op = ImageSource(self.images, name, platform=platform, pull=pull)
-        return Vertex(op, label=self._label(f"FROM {name}", told))
+        return Vertex(op, label=self._make_label(f"FROM {name}", told))
 
-    def _exec(self, one: _Lowered) -> Outputs:
-        """A vertex for each result that is asked for; the first of them shows the program."""
+    def _lower_exec(self, one: _Lowered) -> Outputs:
+        """Return a vertex for each requested result of a program; the first shows its progress."""
         wanted = one.op.exec
         assert wanted is not None
         program = plan_program(wanted, self.parts, one.asked)
         root = find_root(wanted.mounts)
-        base = self._scratch() if root.input < 0 else self._as_state(one.inputs[root.input])
+        base = self._make_scratch() if root.input < 0 else self._as_state(one.inputs[root.input])
         kept = {mount.source for mount in program.mounts if mount.output is not None}
         sources = [
             self._as_state(vertex) if place in kept else vertex
             for place, vertex in enumerate(one.inputs, 1)
         ]
-        step = RunOp(program, self._record(*program.argv), self.parts)
+        step = RunOp(program, self._make_record(*program.argv), self.parts)
         shared = SharedRun(step)
         outputs: Outputs = {}
-        label = self._label(f"RUN {' '.join(program.argv)}", one.told)
+        label = self._make_label(f"RUN {' '.join(program.argv)}", one.told)
         for output in sorted(one.asked):
             result = ProgramResult(shared, ROOT if output == root.output else output)
             outputs[output] = Vertex(
@@ -159,14 +176,14 @@ class LlbLowering:
             )
         return outputs
 
-    def _diff(self, op: DiffOp, inputs: Sequence[Vertex], told: Told) -> Vertex:
+    def _lower_diff(self, op: DiffOp, inputs: Sequence[Vertex], told: OpDescription) -> Vertex:
         def find(wanted: DiffInput | None) -> Vertex:
             if wanted is None or wanted.input < 0:
-                return self._scratch()
+                return self._make_scratch()
             return self._as_state(inputs[wanted.input])
 
         states = [find(op.lower), find(op.upper)]
-        return self._vertex(LlbDiffOp(self._stacks("diff")), states, "diff", told)
+        return self._make_vertex(LlbDiffOp(self._make_stacks("diff")), states, "diff", told)
 
     def _pass_on(self, places: Sequence[int], inputs: Sequence[Vertex]) -> Outputs:
         if not all(0 <= place < len(inputs) for place in places):
@@ -178,64 +195,69 @@ class LlbLowering:
         }
 
     def _as_state(self, vertex: Vertex) -> Vertex:
+        """Return the vertex, or for a source of files one that copies them into an empty image."""
         if not isinstance(vertex.op, ContextSource):
             return vertex
-        make = self._make_files(Told())
-        return make([Action(_WHOLE, 1)], (self._scratch(), vertex), "copy /")
+        make = self._make_files(OpDescription())
+        return make([PlannedAction(_WHOLE, 1)], (self._make_scratch(), vertex), "copy /")
 
     def _make_files(
-        self, told: Told
-    ) -> Callable[[Sequence[Action], Sequence[Vertex], str], Vertex]:
-        def make(steps: Sequence[Action], inputs: Sequence[Vertex], text: str) -> Vertex:
-            op = LlbFileOp(steps, self._record(text), self.parts)
-            return self._vertex(op, inputs, text, told)
+        self, told: OpDescription
+    ) -> Callable[[Sequence[PlannedAction], Sequence[Vertex], str], Vertex]:
+        def make(steps: Sequence[PlannedAction], inputs: Sequence[Vertex], text: str) -> Vertex:
+            op = LlbFileOp(steps, self._make_record(text), self.parts)
+            return self._make_vertex(op, inputs, text, told)
 
         return make
 
-    def _stacks(self, text: str) -> Stacks:
-        return Stacks(self._record(text), self.parts)
+    def _make_stacks(self, text: str) -> LayerStacker:
+        return LayerStacker(self._make_record(text), self.parts)
 
-    def _vertex(self, op: Op, inputs: Sequence[Vertex], text: str, told: Told) -> Vertex:
-        label, use_cache = self._label(text, told), told.use_cache
+    def _make_vertex(
+        self, op: Operation, inputs: Sequence[Vertex], text: str, told: OpDescription
+    ) -> Vertex:
+        label, use_cache = self._make_label(text, told), told.use_cache
         return Vertex(op, tuple(inputs), label, use_cache=use_cache)
 
-    def _scratch(self) -> Vertex:
+    def _make_scratch(self) -> Vertex:
         return Vertex(ScratchSource(), shows_result=False)
 
-    def _label(self, text: str, told: Told) -> StepLabel:
-        """The client's own name of the operation, if it has one."""
+    def _make_label(self, text: str, told: OpDescription) -> StepLabel:
+        """Return the next step's label, with the client's own name of the operation if it has
+        one.
+        """
         self._number += 1
         place = f"[{self._number}/{self._total}]"
         if told.name:
             place, _, text = told.name.partition(" ")
         return StepLabel(self._number, self._total, text, place, digest=told.digest)
 
-    def _record(self, *command: str) -> StepRecord:
+    def _make_record(self, *command: str) -> StepRecord:
         platform = self.parts.platform
         return StepRecord(command=command, config=ImageRunConfig(), author="", platform=platform)
 
 
 @dataclass(frozen=True, slots=True)
 class PassOn:
-    """See graph.Op. One of its inputs, once all of them are made."""
+    """See graph.Op. Returns one of its inputs, once all of them are solved."""
 
     place: int
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         return None
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         return inputs[self.place]
 
 
-def _told(definition: Definition, digest: str) -> Told:
+def _describe_op(definition: Definition, digest: str) -> OpDescription:
     found = definition.metadata.get(digest)
     if found is None:
-        return Told(digest)
-    return Told(digest, found.description.get(_NAME, ""), not found.ignore_cache)
+        return OpDescription(digest)
+    return OpDescription(digest, found.description.get(_NAME, ""), not found.ignore_cache)
 
 
-def _inputs(op: LlbOp, known: dict[str, Outputs]) -> list[Vertex]:
+def _list_inputs(op: LlbOp, known: dict[str, Outputs]) -> list[Vertex]:
     try:
         return [known[one.digest][one.index] for one in op.inputs]
     except KeyError:

@@ -14,17 +14,16 @@ import asyncio
 import posixpath
 from collections.abc import Mapping, Sequence
 
-from sampan.builder.cache_keys import Key, cache_key
+from sampan.builder.cache_keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount, Sharing
 from sampan.builder.entitlements import check_step
 from sampan.builder.executor import OwnSettings
 from sampan.builder.llb.errors import BadDefinition
 from sampan.builder.lower.stage import DEFAULT_PATH
-from sampan.builder.ops.exec import ROOT, Program
-from sampan.builder.ops.exec import ExecOp as RunOp
-from sampan.builder.ops.tools import Parts
+from sampan.builder.ops.exec import ROOT, Program, RunOp
+from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
-from sampan.builder.results import Result, State
+from sampan.builder.results import ImageState, VertexResult
 from sampan.builder.step_mounts import PlannedMount
 from sampan.lib.dataclass import dataclass, field
 from sampan.wire.buildkit.llb import ExecMeta, ExecMount, ExecOp, LentOptions, MountType
@@ -37,20 +36,20 @@ _NETWORKS = ("", "host", "none")
 
 @dataclass(slots=True, eq=False, repr=False)
 class SharedRun:
-    """One program for all its results."""
+    """Runs a program once for all its results."""
 
     op: RunOp
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    _key: Key | None = None
-    _results: Mapping[int, State] | None = None
+    _key: CacheKey | None = None
+    _results: Mapping[int, ImageState] | None = None
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         async with self._lock:
             if self._key is None:
                 self._key = await self.op.key(inputs)
             return self._key
 
-    async def results(self, inputs: Sequence[Result], emit: Emit) -> Mapping[int, State]:
+    async def results(self, inputs: Sequence[VertexResult], emit: Emit) -> Mapping[int, ImageState]:
         async with self._lock:
             if self._results is None:
                 self._results = await self.op.perform(inputs, emit)
@@ -64,36 +63,38 @@ class ProgramResult:
     shared: SharedRun
     number: int
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         key = await self.shared.key(inputs)
         if key is None or self.number == ROOT:
             return key
-        return cache_key("exec-mount", self._continued(inputs), key.digest, self.number)
+        return make_cache_key("exec-mount", self._get_mount_base(inputs), key.digest, self.number)
 
-    def _continued(self, inputs: Sequence[Result]) -> str:
-        """What was in the mount before."""
+    def _get_mount_base(self, inputs: Sequence[VertexResult]) -> str:
+        """Return the identity of the state that was in the mount before the program ran."""
         mounts = self.shared.op.program.mounts
         source = next(one.source for one in mounts if one.output == self.number)
         return inputs[source].identity if source else ""
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         return (await self.shared.results(inputs, emit))[self.number]
 
 
 def find_root(mounts: Sequence[ExecMount]) -> ExecMount:
-    """Raises BadDefinition."""
+    """Return the mount at "/". Raises BadDefinition."""
     for mount in mounts:
-        if target_of(mount) == "/":
+        if resolve_target(mount) == "/":
             return mount
     raise BadDefinition("a program without a root")
 
 
-def plan_program(wanted: ExecOp, parts: Parts, kept: frozenset[int]) -> Program:
-    """`kept` are the outputs that somebody asks for. Raises BadDefinition, NotEntitled."""
+def plan_program(wanted: ExecOp, parts: StepTools, kept: frozenset[int]) -> Program:
+    """Convert an exec operation; `kept` are the outputs that others use. Raises BadDefinition,
+    NotEntitled.
+    """
     meta = wanted.meta
     if meta is None or not meta.args:
         raise BadDefinition("a program without arguments")
-    network = network_of(wanted.network)
+    network = name_network(wanted.network)
     insecure = is_insecure(wanted.security)
     check_step(parts.entitlements, host_network=network == "host", insecure=insecure)
     root, cwd = find_root(wanted.mounts), meta.cwd or "/"
@@ -104,11 +105,11 @@ def plan_program(wanted: ExecOp, parts: Parts, kept: frozenset[int]) -> Program:
         )
         for one in wanted.secretenv
     ]
-    own, keyed = own_settings(meta, readonly=root.readonly, insecure=insecure)
+    own, keyed = plan_settings(meta, readonly=root.readonly, insecure=insecure)
     return Program(
         argv=tuple(meta.args),
         env={"PATH": DEFAULT_PATH, **dict(one.partition("=")[::2] for one in meta.env)},
-        unkeyed_env=_proxies(meta),
+        unkeyed_env=_list_proxies(meta),
         cwd=cwd,
         user=meta.user,
         network_mode=parts.network_mode,
@@ -122,10 +123,10 @@ def plan_program(wanted: ExecOp, parts: Parts, kept: frozenset[int]) -> Program:
     )
 
 
-def own_settings(
+def plan_settings(
     meta: ExecMeta, *, readonly: bool, insecure: bool
 ) -> tuple[OwnSettings | None, dict[str, object]]:
-    """With what of them can change a result: limits aren't meant to."""
+    """Return the step's own settings, and those of them that belong in its cache key."""
     hosts = tuple(f"{one.Host}:{one.IP}" for one in meta.extraHosts)
     own = OwnSettings(
         extra_hosts=hosts,
@@ -142,7 +143,7 @@ def own_settings(
     return (None if own == OwnSettings() else own), keyed
 
 
-def _proxies(meta: ExecMeta) -> dict[str, str]:
+def _list_proxies(meta: ExecMeta) -> dict[str, str]:
     given = meta.proxy_env
     if given is None:
         return {}
@@ -154,25 +155,25 @@ def _proxies(meta: ExecMeta) -> dict[str, str]:
 
 
 def is_insecure(number: int) -> bool:
-    """Of security modes there are the sandbox and this. Raises BadDefinition."""
+    """Return whether a security mode is the privileged one. Raises BadDefinition."""
     if number not in {0, 1}:
         raise BadDefinition(f"invalid security mode {number}")
     return number == 1
 
 
-def network_of(number: int) -> str:
-    """Its name, as steps have it."""
+def name_network(number: int) -> str:
+    """Return the name of a network mode: "host", "none", or "" for the build's own."""
     return _NETWORKS[number] if 0 <= number < len(_NETWORKS) else ""
 
 
-def target_of(mount: ExecMount, cwd: str = "/") -> str:
+def resolve_target(mount: ExecMount, cwd: str = "/") -> str:
     return posixpath.normpath(posixpath.join("/", cwd, mount.dest)).replace("//", "/")
 
 
 def plan_mount(mount: ExecMount, cwd: str, kept: frozenset[int]) -> PlannedMount:
-    """`source` counts behind the state that the program runs in. Raises BadDefinition."""
+    """Convert a mount; its inputs count from 1, behind the program's root. Raises BadDefinition."""
     source = mount.input + 1 if mount.input >= 0 else 0
-    target, selector = target_of(mount, cwd), mount.selector
+    target, selector = resolve_target(mount, cwd), mount.selector
     match mount.mountType:
         case MountType.BIND:
             found = RunMount(target=target, source=selector, readonly=mount.readonly)
@@ -191,15 +192,15 @@ def plan_mount(mount: ExecMount, cwd: str, kept: frozenset[int]) -> PlannedMount
                 sharing=_SHARING[min(max(mount.cache.sharing, 0), 2)],
             )
         case MountType.SECRET if mount.secret is not None:
-            found = _lent(MountKind.SECRET, target, mount.secret)
+            found = _make_lent_mount(MountKind.SECRET, target, mount.secret)
         case MountType.SSH if mount.ssh is not None:
-            found = _lent(MountKind.SSH, target, mount.ssh)
+            found = _make_lent_mount(MountKind.SSH, target, mount.ssh)
         case _:
             raise BadDefinition(f"mount of {target}")
     return PlannedMount(found, source)
 
 
-def _lent(kind: MountKind, target: str, options: LentOptions) -> RunMount:
+def _make_lent_mount(kind: MountKind, target: str, options: LentOptions) -> RunMount:
     return RunMount(
         kind=kind,
         target=target,

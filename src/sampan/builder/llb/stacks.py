@@ -13,28 +13,29 @@ written without a change.
 
 from collections.abc import Sequence
 
-from sampan.builder.cache_keys import Key, cache_key
-from sampan.builder.exporters import OwnedLayer, StepRecord, layers_of
-from sampan.builder.llb.difference import Difference, hides_folders
-from sampan.builder.ops.tools import Parts
+from sampan.builder.cache_keys import CacheKey, make_cache_key
+from sampan.builder.exporters import OwnedLayer, StepRecord, list_layers
+from sampan.builder.llb.difference import TreeDifference, has_opaque_folder
+from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
-from sampan.builder.results import Result, State, state_of
+from sampan.builder.results import ImageState, VertexResult, require_state
 from sampan.lib.dataclass import dataclass
 from sampan.oci.digest import ChainId, chain_ids
 from sampan.oci.image_config import History
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class Stacks:
-    """What merges and differences share."""
+class LayerStacker:
+    """Makes images of existing layers, for merges and differences."""
 
     record: StepRecord
-    parts: Parts
+    parts: StepTools
 
-    async def commit(self, layers: Sequence[OwnedLayer]) -> State:
+    async def commit(self, layers: Sequence[OwnedLayer]) -> ImageState:
+        """Unpack the layers in this order, and store an image of them."""
         return await self.parts.workers.run(self._commit, layers)
 
-    def _commit(self, layers: Sequence[OwnedLayer]) -> State:
+    def _commit(self, layers: Sequence[OwnedLayer]) -> ImageState:
         lease = self.parts.workspaces.lease
         for layer in layers:
             lease.add_content(layer.blob.digest)
@@ -46,15 +47,17 @@ class Stacks:
     async def apart(
         self, layers: Sequence[OwnedLayer], first: int, *, compares: bool
     ) -> list[OwnedLayer]:
-        """The layers from the `first` on, to be put on others. `compares`: without files that are
-        as they were."""
+        """Return the layers from `first` on, remade where needed so that they fit on other bases.
+
+        With `compares`, unchanged files are left out.
+        """
         chain = chain_ids([layer.diff_id for layer in layers])
         found = []
         for place in range(first, len(layers)):
             below, name = chain[place - 1] if place else None, chain[place]
             upper = self.parts.workspaces.snapshots.upper(name)
             layer: OwnedLayer | None = layers[place]
-            if compares or await self.parts.workers.run(hides_folders, upper):
+            if compares or await self.parts.workers.run(has_opaque_folder, upper):
                 layer = await self.compare(below, name, layers[place])
             found += [layer] if layer is not None else []
         return found
@@ -62,8 +65,11 @@ class Stacks:
     async def compare(
         self, below: ChainId | None, name: ChainId | None, layer: OwnedLayer | None
     ) -> OwnedLayer | None:
-        """A layer with what differs between two file systems; None for nothing. `layer` is the only
-        one that the upper one has on top, and used if it's the same."""
+        """Return a layer with the differences between two file systems, or None if there are none.
+
+        `layer` is the upper one's only additional layer, if it has just one; it is reused if it
+        fits.
+        """
         async with (
             self.parts.workspaces.readable_chain(below) as was,
             self.parts.workspaces.readable_chain(name) as now,
@@ -71,11 +77,11 @@ class Stacks:
             changed = None
             if layer is not None and name is not None:
                 changed = self.parts.workspaces.snapshots.upper(name)
-            difference = Difference(was.root, now.root, changed)
+            difference = TreeDifference(was.root, now.root, changed)
             await self.parts.workers.run(difference.find)
             if layer is not None and difference.is_whole_layer:
                 return layer
-            async with self.parts.workspaces.stacked(State()) as work:
+            async with self.parts.workspaces.stacked(ImageState()) as work:
                 await self.parts.workers.run(difference.write, work.path)
                 made = await work.commit()
         if made is None:
@@ -88,16 +94,16 @@ class Stacks:
 class LlbMergeOp:
     """See graph.Op. Its inputs are states, the lowest first."""
 
-    stacks: Stacks
+    stacks: LayerStacker
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         first, *others = inputs
-        return cache_key("llb-merge", first.identity, *(one.identity for one in others))
+        return make_cache_key("llb-merge", first.identity, *(one.identity for one in others))
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         layers: list[OwnedLayer] = []
-        for state in map(state_of, inputs):
-            own = layers_of(state)
+        for state in map(require_state, inputs):
+            own = list_layers(state)
             layers += await self.stacks.apart(own, 0, compares=False) if layers else own
         return await self.stacks.commit(layers)
 
@@ -106,17 +112,17 @@ class LlbMergeOp:
 class LlbDiffOp:
     """See graph.Op. Its inputs are the lower and the upper state."""
 
-    stacks: Stacks
+    stacks: LayerStacker
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         lower, upper = inputs
-        return cache_key("llb-diff", "", lower.identity, upper.identity)
+        return make_cache_key("llb-diff", "", lower.identity, upper.identity)
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
-        lower, upper = map(state_of, inputs)
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        lower, upper = map(require_state, inputs)
         if lower.image is None and upper.image is not None:
             return upper
-        below, above = layers_of(lower), layers_of(upper)
+        below, above = list_layers(lower), list_layers(upper)
         if [one.diff_id for one in above[: len(below)]] == [one.diff_id for one in below]:
             return await self.stacks.commit(
                 await self.stacks.apart(above, len(below), compares=True)

@@ -28,11 +28,11 @@ _LOWERERS: dict[type[kinds.Instruction], Callable[[Lowering, Any], None]] = {
 
 
 def lower(lowering: Lowering, instruction: kinds.Instruction, source_of: SourceOf) -> None:
-    """Add the instruction's vertex. Raises InvalidArgument for what expansion shows to be wrong."""
-    if isinstance(instruction, kinds.Copy):
+    """Add the instruction's vertex. Raises InvalidArgument if its expanded words are wrong."""
+    if isinstance(instruction, kinds.CopyInstruction):
         files.lower_copy(lowering, instruction, source_of(instruction.from_stage))
         return
-    if isinstance(instruction, kinds.Run):
+    if isinstance(instruction, kinds.RunInstruction):
         process.lower_run(lowering, instruction, source_of)
         return
     function = _LOWERERS.get(type(instruction))

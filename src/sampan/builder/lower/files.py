@@ -3,19 +3,19 @@
 import posixpath
 
 from sampan.builder.dockerfile import instructions as kinds
-from sampan.builder.fetched import Wanted
+from sampan.builder.fetched import CopySources
 from sampan.builder.graph import Vertex
 from sampan.builder.lower.stage import Lowering
 from sampan.builder.modes import parse_mode
-from sampan.builder.ops.file import FileOp, Transfer
+from sampan.builder.ops.file import CopyOp, CopyPlan
 from sampan.builder.ops.workdir import WorkdirOp
 from sampan.lib.urlsecrets import hide_credentials
 
 
-def lower_copy(lowering: Lowering, instruction: kinds.Copy, source: Vertex) -> None:
-    """`source` is the context, or what --from names."""
+def lower_copy(lowering: Lowering, instruction: kinds.CopyInstruction, source: Vertex) -> None:
+    """Add the vertex of a COPY or ADD; `source` is the context, or the vertex that --from names."""
     inline_names = {heredoc.word for heredoc in instruction.heredocs}
-    destination = absolute_destination(
+    destination = resolve_destination(
         lowering.expand(instruction.destination), lowering.config.WorkingDir
     )
     inline = tuple(
@@ -33,9 +33,9 @@ def lower_copy(lowering: Lowering, instruction: kinds.Copy, source: Vertex) -> N
     note += f"--chown={chown} " if chown else ""
     note += f"--chmod={chmod} " if chmod else ""
     origin = [f"--from={instruction.from_stage}"] if instruction.from_stage else []
-    transfer = Transfer(
+    transfer = CopyPlan(
         keyword=instruction.keyword,
-        wanted=Wanted(
+        wanted=CopySources(
             sources=tuple(
                 lowering.expand(name) for name in instruction.sources if name not in inline_names
             ),
@@ -55,12 +55,12 @@ def lower_copy(lowering: Lowering, instruction: kinds.Copy, source: Vertex) -> N
         note=note,
         written_sources=hide_credentials(" ".join([*origin, *instruction.sources])),
     )
-    op = FileOp(transfer, lowering.record(*lowering.shell), lowering.parts)
+    op = CopyOp(transfer, lowering.record(*lowering.shell), lowering.parts)
     lowering.add(Vertex(op, (lowering.last, source), lowering.label, lowering.shows_result))
 
 
-def absolute_destination(text: str, workdir: str) -> str:
-    """Cleaned; keeps its end in "/" when it means a directory."""
+def resolve_destination(text: str, workdir: str) -> str:
+    """Return the absolute, clean destination, which ends in "/" if it means a directory."""
     is_folder = text.endswith(("/", "/.")) or text in {".", ""}
     cleaned = posixpath.normpath(posixpath.join("/", workdir, text))
     cleaned = "/" + cleaned.lstrip("/")

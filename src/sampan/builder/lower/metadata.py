@@ -11,7 +11,7 @@ from sampan.runtime.signals import parse_signal
 _PORT = re.compile(r"(?:.*:)?(?P<range>[^:/]*)(?:/(?P<proto>.*))?")
 
 
-class InvalidPort(InvalidArgument):
+class InvalidExposedPort(InvalidArgument):
     def __init__(self, text: str) -> None:
         super().__init__(f"Invalid containerPort: {text}")
 
@@ -32,7 +32,7 @@ def lower_arg(lowering: Lowering, instruction: kinds.Arg) -> None:
 
 
 def lower_env(lowering: Lowering, instruction: kinds.Env) -> None:
-    """All values of one line see the state before it."""
+    """Add the vertex of an ENV; all its values see the variables from before the line."""
     variables = lowering.environment
     pairs = [(lowering.expand(name), lowering.expand(value)) for name, value in instruction.pairs]
     variables.update(pairs)
@@ -68,7 +68,7 @@ def lower_expose(lowering: Lowering, instruction: kinds.Expose) -> None:
 
 
 def parse_ports(text: str) -> list[str]:
-    """`80`, `53/udp`, `1000-1002`; a host part in front is dropped, as the classic builder does."""
+    """Expand `80`, `53/udp` or `1000-1002` to ports with protocols; a host part is dropped."""
     match = _PORT.fullmatch(text)
     assert match is not None
     proto = (match["proto"] or "tcp").lower()
@@ -77,7 +77,7 @@ def parse_ports(text: str) -> list[str]:
     try:
         low, high = read_range(match["range"])
     except ValueError as error:
-        raise InvalidPort(match["range"]) from error
+        raise InvalidExposedPort(match["range"]) from error
     return [f"{number}/{proto}" for number in range(low, high + 1)]
 
 

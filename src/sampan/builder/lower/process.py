@@ -1,4 +1,4 @@
-"""RUN, CMD, ENTRYPOINT, SHELL, HEALTHCHECK: what runs, at build time or later."""
+"""RUN, CMD, ENTRYPOINT, SHELL, HEALTHCHECK: programs that run at build time or later."""
 
 import posixpath
 
@@ -8,8 +8,14 @@ from sampan.builder.dockerfile.run_mounts import MountKind, resolve_mount
 from sampan.builder.entitlements import DEVICE, NotEntitled, check_step
 from sampan.builder.executor import OwnSettings
 from sampan.builder.graph import Vertex
-from sampan.builder.lower.stage import HOSTNAME_ARGUMENT, Lowering, SourceOf, go_list, go_quote
-from sampan.builder.ops.exec import ExecOp, Program
+from sampan.builder.lower.stage import (
+    HOSTNAME_ARGUMENT,
+    Lowering,
+    SourceOf,
+    format_go_list,
+    quote_like_go,
+)
+from sampan.builder.ops.exec import Program, RunOp
 from sampan.builder.step_mounts import PlannedMount
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import replace
@@ -19,10 +25,10 @@ from sampan.oci.image_config import HealthSpec
 _SCRIPTS = "/dev/pipes"  # where BuildKit has them
 
 
-def lower_run(lowering: Lowering, instruction: kinds.Run, source_of: SourceOf) -> None:
+def lower_run(lowering: Lowering, instruction: kinds.RunInstruction, source_of: SourceOf) -> None:
     insecure = _check_allowed(lowering, instruction)
-    mounts, sources = _planned(lowering, instruction, source_of)
-    argv, script = _argv(lowering, instruction), _find_script(instruction)
+    mounts, sources = _plan_mounts(lowering, instruction, source_of)
+    argv, script = _make_argv(lowering, instruction), _find_script(instruction)
     shown = tuple(argv) if script is None else (f"<<{script.name}\n{script.body}{script.name}",)
     if arguments := lowering.scope.referenced():
         told = [f"{name}={value}" for name, value in arguments.items()]
@@ -42,13 +48,15 @@ def lower_run(lowering: Lowering, instruction: kinds.Run, source_of: SourceOf) -
         own=OwnSettings(privileged=True) if insecure else None,
         keyed_own={"security": "insecure"} if insecure else {},
     )
-    op = ExecOp(program, lowering.record(*shown), lowering.parts)
+    op = RunOp(program, lowering.record(*shown), lowering.parts)
     inputs = (lowering.last, *sources)
     lowering.add(Vertex(op, inputs, lowering.label, lowering.shows_result))
 
 
-def _check_allowed(lowering: Lowering, instruction: kinds.Run) -> bool:
-    """Whether the program is privileged. Raises NotEntitled, Unsupported."""
+def _check_allowed(lowering: Lowering, instruction: kinds.RunInstruction) -> bool:
+    """Check the step's entitlements, and return whether it is privileged. Raises NotEntitled,
+    Unsupported.
+    """
     parts, insecure = lowering.parts, instruction.security == "insecure"
     wants_host = instruction.network == "host" and parts.network_mode != "host"
     check_step(parts.entitlements, host_network=wants_host, insecure=insecure)
@@ -59,10 +67,10 @@ def _check_allowed(lowering: Lowering, instruction: kinds.Run) -> bool:
     return insecure
 
 
-def _planned(
-    lowering: Lowering, instruction: kinds.Run, source_of: SourceOf
+def _plan_mounts(
+    lowering: Lowering, instruction: kinds.RunInstruction, source_of: SourceOf
 ) -> tuple[tuple[PlannedMount, ...], tuple[Vertex, ...]]:
-    """The mounts, and the vertices that they read; these come after the state in `inputs`."""
+    """Return a RUN's mounts and the vertices that they read, which follow the state as inputs."""
     planned: list[PlannedMount] = []
     sources: list[Vertex] = []
     agents = 0
@@ -72,7 +80,7 @@ def _planned(
             target = mount.target or f"/run/buildkit/ssh_agent.{agents}"
             mount, agents = replace(mount, target=target), agents + 1
         if mount.target:
-            mount = replace(mount, target=_mount_target(lowering, mount.target))
+            mount = replace(mount, target=_resolve_target(lowering, mount.target))
         number = 0
         if mount.kind is MountKind.BIND or (mount.kind is MountKind.CACHE and mount.source_name):
             sources.append(source_of(mount.source_name))
@@ -81,7 +89,7 @@ def _planned(
     return tuple(planned), tuple(sources)
 
 
-def _mount_target(lowering: Lowering, text: str) -> str:
+def _resolve_target(lowering: Lowering, text: str) -> str:
     target = posixpath.normpath(posixpath.join("/", lowering.config.WorkingDir, text))
     target = "/" + target.lstrip("/")
     if target == "/":
@@ -89,10 +97,10 @@ def _mount_target(lowering: Lowering, text: str) -> str:
     return target
 
 
-def _argv(lowering: Lowering, instruction: kinds.Run) -> list[str]:
-    """A lone here-document is the script; beside a command it goes to the shell with it."""
+def _make_argv(lowering: Lowering, instruction: kinds.RunInstruction) -> list[str]:
+    """Return a RUN's arguments; a lone here-document is the script, others go to the shell."""
     if not instruction.heredocs:
-        return instruction.command.argv(lowering.shell) or _own_command(lowering)
+        return instruction.command.argv(lowering.shell) or _get_own_command(lowering)
     script = _find_script(instruction)
     if script is not None:
         return [f"{_SCRIPTS}/{script.name.replace('/', '_')}"]
@@ -104,16 +112,16 @@ def _argv(lowering: Lowering, instruction: kinds.Run) -> list[str]:
     return [*lowering.shell, text + bodies]
 
 
-def _own_command(lowering: Lowering) -> list[str]:
-    """`RUN []`: what the image would run by itself."""
+def _get_own_command(lowering: Lowering) -> list[str]:
+    """Return the image's CMD, which `RUN []` runs."""
     command = list(lowering.config.Cmd or ())
     if not command:
         raise InvalidArgument("no command specified")
     return command
 
 
-def _find_script(instruction: kinds.Run) -> Heredoc | None:
-    """A lone here-document that names its interpreter is a program of its own."""
+def _find_script(instruction: kinds.RunInstruction) -> Heredoc | None:
+    """Return the RUN's lone here-document if it begins with `#!`, else None."""
     if (
         len(instruction.heredocs) != 1
         or instruction.command.words[0] != instruction.heredocs[0].word
@@ -124,22 +132,22 @@ def _find_script(instruction: kinds.Run) -> Heredoc | None:
 
 
 def lower_cmd(lowering: Lowering, instruction: kinds.Cmd) -> None:
-    argv = _stored(lowering, instruction.command)
+    argv = _make_stored_argv(lowering, instruction.command)
     lowering.change(Cmd=argv)
     lowering.cmd_set = True
-    lowering.nop(f"CMD {go_list(argv or [])}")
+    lowering.nop(f"CMD {format_go_list(argv or [])}")
 
 
 def lower_entrypoint(lowering: Lowering, instruction: kinds.Entrypoint) -> None:
-    """A Cmd inherited from the base doesn't fit a new entrypoint and goes."""
-    argv = _stored(lowering, instruction.command)
+    """Add the vertex of an ENTRYPOINT, and drop a CMD that came from the base image."""
+    argv = _make_stored_argv(lowering, instruction.command)
     lowering.change(Entrypoint=argv)
     if not lowering.cmd_set:
         lowering.change(Cmd=None)
-    lowering.nop(f"ENTRYPOINT {go_list(argv or [])}")
+    lowering.nop(f"ENTRYPOINT {format_go_list(argv or [])}")
 
 
-def _stored(lowering: Lowering, command: kinds.Command) -> list[str] | None:
+def _make_stored_argv(lowering: Lowering, command: kinds.Command) -> list[str] | None:
     return command.argv(lowering.shell) if command.words else None
 
 
@@ -170,13 +178,13 @@ def lower_health(lowering: Lowering, instruction: kinds.HealthCheck) -> None:
         Retries=instruction.retries,
     )
     lowering.change(Healthcheck=spec)
-    lowering.nop(f"HEALTHCHECK {_go_text(spec)}", notice=notice)
+    lowering.nop(f"HEALTHCHECK {_format_health(spec)}", notice=notice)
 
 
-def _go_text(spec: HealthSpec) -> str:
-    """Go's %q of the struct, which is what history has."""
+def _format_health(spec: HealthSpec) -> str:
+    """Format a health check as Go's %q does, which is the form in histories."""
     durations = (spec.Interval, spec.Timeout, spec.StartPeriod, spec.StartInterval)
-    times = " ".join(go_quote(format_duration(duration)) for duration in durations)
+    times = " ".join(quote_like_go(format_duration(duration)) for duration in durations)
     retries = chr(spec.Retries)
     shown = retries if 0x20 <= spec.Retries < 0x7F else f"\\x{spec.Retries:02x}"
-    return f"&{{{go_list(spec.Test or [])} {times} '{shown}'}}"
+    return f"&{{{format_go_list(spec.Test or [])} {times} '{shown}'}}"

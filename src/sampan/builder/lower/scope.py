@@ -1,4 +1,4 @@
-"""Build arguments: what is declared, what the client gave, what a word of a stage may see.
+"""Build arguments: their declarations, their values, and their visibility in stages.
 
 Global ARGs (before the first FROM) count on FROM lines; in a stage they count from the line that
 declares them again. A stage on top of another one begins with what that one declared. Whichever of
@@ -33,8 +33,8 @@ _CONTROL = frozenset(
 )
 
 
-def platform_arguments(target: Platform, build: Platform, stage: str) -> dict[str, str]:
-    """The predefined names."""
+def list_platform_arguments(target: Platform, build: Platform, stage: str) -> dict[str, str]:
+    """Return the predefined arguments, such as TARGETARCH and BUILDOS."""
     found = {"TARGETSTAGE": stage or "default"}
     for prefix, platform in (("TARGET", target), ("BUILD", build)):
         found[f"{prefix}PLATFORM"] = str(platform)
@@ -46,7 +46,9 @@ def platform_arguments(target: Platform, build: Platform, stage: str) -> dict[st
 
 @dataclass(slots=True)
 class GlobalScope:
-    """What FROM lines see. `given` is what the client said: None means a name without value."""
+    """The arguments that FROM lines see. `given` are the client's, None for a name without a
+    value.
+    """
 
     given: Mapping[str, str | None]
     values: dict[str, str]
@@ -75,7 +77,7 @@ class StageScope:
     declared: set[str] = field(default_factory=set)
 
     def declare(self, name: str, default: str | None) -> None:
-        """The client's value beats the default, which beats the global one."""
+        """Declare an ARG. The client's value beats the default, which beats the global value."""
         self.declared.add(name)
         value = self.globals.given.get(name)
         if value is None:
@@ -84,23 +86,23 @@ class StageScope:
             self.values[name] = value
 
     def for_child(self) -> "StageScope":
-        """Of a stage that begins where this one ended."""
+        """Return a copy for a stage that begins where this one ended."""
         return StageScope(self.globals, dict(self.values), set(self.declared))
 
     def take_over(self, name: str) -> None:
-        """An ENV of that name."""
+        """Forget an argument's value, because an ENV has set that name."""
         self.values.pop(name, None)
 
     def visible(self, environment: Mapping[str, str]) -> dict[str, str]:
-        """For expansion and for programs."""
+        """Return the variables that expansion and programs see: `environment` and the arguments."""
         return {**environment, **self.values}
 
     def referenced(self) -> dict[str, str]:
-        """What history shows of a RUN, sorted by name."""
+        """Return the arguments that the history shows for a RUN, sorted by name."""
         return dict(sorted(self.values.items()))
 
     def proxies(self) -> dict[str, str]:
-        """Proxy variables that the client gave and nobody declared."""
+        """Return the proxy variables that the client gave and no ARG declares."""
         return {
             name: value
             for name, value in self.globals.given.items()
@@ -108,8 +110,8 @@ class StageScope:
         }
 
 
-def unused_arguments(dockerfile: Dockerfile, given: Mapping[str, str | None]) -> list[str]:
-    """Names from the client that no ARG of the file declares."""
+def list_unused_arguments(dockerfile: Dockerfile, given: Mapping[str, str | None]) -> list[str]:
+    """Return the client's build arguments that no ARG of the file declares."""
     declared = {name for arg in dockerfile.global_args for name, _ in arg.names}
     for stage in dockerfile.stages:
         for instruction in stage.instructions:

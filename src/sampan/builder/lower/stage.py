@@ -1,4 +1,4 @@
-"""The state in which a stage's instructions are lowered, and the parts that their ops need.
+"""The state in which a stage's instructions are turned into vertices.
 
 `Lowering` is the one mutable thing: each instruction reads the configuration before it and leaves
 the one after it. Nothing here touches files: a whole stage is lowered before its first step runs.
@@ -8,12 +8,12 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from sampan.builder.dockerfile.expand import Watched, expand, expand_body, expand_words
+from sampan.builder.dockerfile.expand import WatchedVariables, expand, expand_body, expand_words
 from sampan.builder.exporters import StepRecord
 from sampan.builder.graph import StepLabel, Vertex
 from sampan.builder.lower.scope import StageScope
 from sampan.builder.ops.config import ConfigOp
-from sampan.builder.ops.tools import Parts
+from sampan.builder.ops.tools import StepTools
 from sampan.oci.image_config import ImageRunConfig
 
 # By the name of a stage, a named context or an image; "" is the build context.
@@ -34,12 +34,12 @@ class Lowering:
         *,
         author: str,
         scope: StageScope,
-        parts: Parts,
+        parts: StepTools,
         escape: str,
     ) -> None:
         self.last = base
         self.chain: list[Vertex] = []
-        self.config = _with_path(config)
+        self.config = _prepare_config(config)
         self.author = author
         self.scope = scope
         self.parts = parts
@@ -63,22 +63,21 @@ class Lowering:
         return self.scope.visible(self.environment)
 
     def expand(self, word: str) -> str:
-        return expand(word, self._watched(), self.escape)
+        return expand(word, self._watch_variables(), self.escape)
 
     def expand_words(self, word: str) -> list[str]:
         return expand_words(word, self.variables(), self.escape)
 
     def expand_body(self, text: str) -> str:
-        return expand_body(text, self._watched(), self.escape)
+        return expand_body(text, self._watch_variables(), self.escape)
 
     def take_undefined(self) -> list[tuple[str, str]]:
-        """Names that were expanded since the last time, and that nobody had declared; with hints at
-        what was meant."""
+        """Return the undeclared names that were expanded since the last call, each with a hint."""
         found, self._undefined = self._undefined, {}
         return sorted(found.items())
 
-    def _watched(self) -> dict[str, str]:
-        return Watched(self.variables(), self._undefined, self.scope.declared)
+    def _watch_variables(self) -> dict[str, str]:
+        return WatchedVariables(self.variables(), self._undefined, self.scope.declared)
 
     # --- what they leave --------------------------------------------------------------------
 
@@ -87,7 +86,7 @@ class Lowering:
         self.config = msgspec.structs.replace(self.config, **fields)
 
     def record(self, *command: str) -> StepRecord:
-        """The step as history tells it; the configuration is the present one."""
+        """Return the description of a step, with the present configuration."""
         return StepRecord(
             command=command,
             config=self.config,
@@ -97,7 +96,7 @@ class Lowering:
         )
 
     def nop(self, text: str, *, notice: str = "") -> None:
-        """A step that changes the configuration only."""
+        """Add a step that only changes the configuration; `text` is for the history."""
         op = ConfigOp(self.record(*self.shell, "#(nop) ", text), self.parts, notice=notice)
         self.add(Vertex(op, (self.last,), self.label, self.shows_result))
 
@@ -118,16 +117,16 @@ def to_list(variables: Mapping[str, str]) -> list[str]:
     return [f"{name}={value}" for name, value in variables.items()]
 
 
-def _with_path(config: ImageRunConfig) -> ImageRunConfig:
-    """Every stage has a PATH; the triggers of its base are about to run and don't stay."""
+def _prepare_config(config: ImageRunConfig) -> ImageRunConfig:
+    """Return a base's configuration with a PATH, and without its triggers, which run now."""
     variables = environment(config)
     if "PATH" not in variables:
         variables["PATH"] = DEFAULT_PATH
     return msgspec.structs.replace(config, Env=to_list(variables), OnBuild=None)
 
 
-def go_quote(text: str) -> str:
-    """Go's %q of a string."""
+def quote_like_go(text: str) -> str:
+    """Quote a string as Go's %q does."""
     out = ""
     for char in text:
         if char in '"\\':
@@ -154,6 +153,6 @@ _GO_ESCAPES = {
 }
 
 
-def go_list(words: list[str]) -> str:
-    """Go's %q of a list of strings: ["a" "b"]."""
-    return "[" + " ".join(go_quote(word) for word in words) + "]"
+def format_go_list(words: list[str]) -> str:
+    """Format a list of strings as Go's %q does: ["a" "b"]."""
+    return "[" + " ".join(quote_like_go(word) for word in words) + "]"

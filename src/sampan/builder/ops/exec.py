@@ -1,4 +1,4 @@
-"""RUN: one program in the file system so far; what it changed becomes a layer.
+"""RUN: runs one program in the file system so far; its changes become a layer.
 
 The key covers arguments, environment, working directory, user, network mode and platform, but not
 limits and not proxy variables: neither is meant to change what comes out. Of mounts it covers what
@@ -12,17 +12,17 @@ from functools import partial
 import msgspec
 
 from sampan.builder import progress
-from sampan.builder.cache_keys import Key, cache_key
+from sampan.builder.cache_keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.run_mounts import MountKind
 from sampan.builder.executor import ExecStep, OwnSettings, StepMount
 from sampan.builder.exporters import StepRecord
-from sampan.builder.ops.tools import Parts
+from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
-from sampan.builder.results import Files, Result, State, state_of
-from sampan.builder.selection import Selected, content_hash
+from sampan.builder.results import ImageState, SourceFiles, VertexResult, require_state
+from sampan.builder.selection import Selected, hash_selection
 from sampan.builder.step_mounts import PlannedMount, ReadyMounts, find_source
-from sampan.builder.trees import Tree
-from sampan.builder.workspace import Workspace, new_key
+from sampan.builder.trees import FileTree
+from sampan.builder.workspace import Workspace, make_snapshot_key
 from sampan.errors import Internal, InvalidArgument
 from sampan.lib.dataclass import dataclass, field, replace
 from sampan.lib.ids import random_id
@@ -61,18 +61,20 @@ class Program:
 
 @dataclass(frozen=True, slots=True)
 class FailedStep:
-    """What a program that failed has left, unmounted: `root` over the first of `inputs`. By the
-    places of its mounts: in `files` what it saw of the build context, below /files each, and
-    what it has `written` to, with the states below."""
+    """The unmounted snapshots that a failed program left: `root` lies over the first of `inputs`.
+
+    By the index of the mount, `files` hold its part of the build context, each below /files, and
+    `written` the mounts that it could change, with their states.
+    """
 
     program: Program
-    inputs: tuple[Result, ...]
+    inputs: tuple[VertexResult, ...]
     root: SnapshotKey
     files: Mapping[int, SnapshotKey]
-    written: Mapping[int, tuple[State, SnapshotKey]]
+    written: Mapping[int, tuple[ImageState, SnapshotKey]]
 
 
-class CommandFailed(Internal):
+class RunFailed(Internal):
     """`code` becomes the exit code of the client. `left`: see Workspaces.keep."""
 
     def __init__(self, argv: Sequence[str], code: int, left: FailedStep | None = None) -> None:
@@ -83,15 +85,15 @@ class CommandFailed(Internal):
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class ExecOp:
+class RunOp:
     program: Program
     record: StepRecord
-    parts: Parts
+    parts: StepTools
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         program = self.program
         files: dict[str, str] = {}
-        mounted = [await self._mount_key(one, inputs, files) for one in program.mounts]
+        mounted = [await self._hash_mount(one, inputs, files) for one in program.mounts]
         own: dict[str, object] = {"mounts": mounted} if mounted else {}
         if program.network:
             own["step_network"] = program.network
@@ -100,7 +102,7 @@ class ExecOp:
         own |= program.keyed_own
         if program.exit_codes != {0}:
             own["exit_codes"] = sorted(program.exit_codes)
-        key = cache_key(
+        key = make_cache_key(
             "exec",
             inputs[0].identity,
             files=files,
@@ -113,9 +115,10 @@ class ExecOp:
         )
         return key if own else replace(key, record=self.record)
 
-    async def _mount_key(
-        self, planned: PlannedMount, inputs: Sequence[Result], files: dict[str, str]
+    async def _hash_mount(
+        self, planned: PlannedMount, inputs: Sequence[VertexResult], files: dict[str, str]
     ) -> list[object]:
+        """Return a mount's part of the cache key; add the hashes of bound files to `files`."""
         mount = planned.mount
         known: list[object] = [mount.kind, mount.target, mount.readonly, mount.size_bytes]
         if mount.kind in {MountKind.SECRET, MountKind.SSH}:
@@ -123,24 +126,24 @@ class ExecOp:
         if not planned.source:
             return [*known, mount.source]
         source = inputs[planned.source]
-        if isinstance(source, Files):
+        if isinstance(source, SourceFiles):
             return [
                 *known,
-                await self.parts.workers.run(_content, source.tree, mount.source, files),
+                await self.parts.workers.run(_hash_source, source.tree, mount.source, files),
             ]
         if planned.output is not None:  # the rest of its files are in the result, too
             return [*known, mount.source, source.identity]
         if not mount.source.strip("/"):
             return [*known, source.identity]
-        async with self.parts.workspaces.readable(state_of(source)) as tree:
-            return [*known, await self.parts.workers.run(_content, tree, mount.source, files)]
+        async with self.parts.workspaces.readable(require_state(source)) as tree:
+            return [*known, await self.parts.workers.run(_hash_source, tree, mount.source, files)]
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         return (await self.perform(inputs, emit))[ROOT]
 
-    async def perform(self, inputs: Sequence[Result], emit: Emit) -> Mapping[int, State]:
-        """All results: that of the root, and those of mounts with an output, by their numbers."""
-        state = state_of(inputs[0])
+    async def perform(self, inputs: Sequence[VertexResult], emit: Emit) -> Mapping[int, ImageState]:
+        """Run the program; return the states of the root and of mounts with outputs, by number."""
+        state = require_state(inputs[0])
         container = random_id()
         emit(progress.Running(container))
         program = self.program
@@ -162,11 +165,11 @@ class ExecOp:
             )
             await self.parts.workers.run(_make_volumes, work, self.record.config.Volumes or {})
             await self.parts.workers.run(make_mount_points, work, step.mounts)
-            code = await self.parts.session.run(step, partial(_tell, emit))
+            code = await self.parts.session.run(step, partial(_pass_output, emit))
             if code not in program.exit_codes:
                 await self._explain(state, emit)
                 left = await self._set_aside(inputs, work, ready)
-                raise CommandFailed(program.argv, code, left)
+                raise RunFailed(program.argv, code, left)
             results = {ROOT: await self.parts.commit(state, await work.commit(), self.record)}
             for kept in ready.kept:
                 layer = await kept.work.commit()
@@ -177,9 +180,9 @@ class ExecOp:
         return results
 
     async def _set_aside(
-        self, inputs: Sequence[Result], work: Workspace, ready: ReadyMounts
+        self, inputs: Sequence[VertexResult], work: Workspace, ready: ReadyMounts
     ) -> FailedStep | None:
-        """For whoever wants to look into it."""
+        """Keep the failed program's snapshots for a debugger, if the build wants them."""
         keep = self.parts.workspaces.keep
         if keep is None:
             return None
@@ -192,22 +195,23 @@ class ExecOp:
                 keep(changed.key)
                 await self.parts.workers.run(changed.set_aside)
                 written[place] = state, changed.key
-            elif source is not None and isinstance(inputs[planned.source], Files):
-                files[place] = new_key()
+            elif source is not None and isinstance(inputs[planned.source], SourceFiles):
+                files[place] = make_snapshot_key()
                 keep(files[place])
                 await self.parts.workers.run(self.parts.workspaces.adopt, files[place], source)
         keep(work.key)
         await self.parts.workers.run(work.set_aside)
         return FailedStep(self.program, tuple(inputs), work.key, files, written)
 
-    async def _explain(self, state: State, emit: Emit) -> None:
-        """A program of another platform says no more than that it can't be executed."""
+    async def _explain(self, state: ImageState, emit: Emit) -> None:
+        """Say why a program for another platform can't be executed here, if it can't."""
         if state.image is not None:
             reason = await self.parts.workers.run(why_not, state.image.spec.platform)
             if reason:
-                emit(progress.Notice(f"{reason}\n"))
+                emit(progress.UserNotice(f"{reason}\n"))
 
     def _lay_script(self) -> list[StepMount]:
+        """Write a here-document that is the program, and return its mount. Blocks."""
         program = self.program
         if not program.script:
             return []
@@ -217,16 +221,18 @@ class ExecOp:
         return [StepMount(target=program.argv[0], source=path, readonly=True)]
 
 
-def _content(tree: Tree, path: str, files: dict[str, str]) -> str:
-    """The content address of what a mount shows."""
+def _hash_source(tree: FileTree, path: str, files: dict[str, str]) -> str:
+    """Return the hash of the files that a mount shows."""
     found, _ = find_source(tree, path)
     entry = tree.find(found)
     assert entry is not None
-    return content_hash([Selected(tree, found, "", entry)], files)
+    return hash_selection([Selected(tree, found, "", entry)], files)
 
 
 def make_mount_points(work: Workspace, wanted: Sequence[StepMount]) -> None:
-    """Blocks. Raises MountPointInTheWay."""
+    """Make the missing mount points, outside the step's layer. Blocks. Raises
+    MountPointInTheWay.
+    """
     points = [(one.target, one.source is None or one.source.is_dir()) for one in wanted]
     try:
         work.add_mount_points(points)
@@ -235,12 +241,12 @@ def make_mount_points(work: Workspace, wanted: Sequence[StepMount]) -> None:
 
 
 def _make_volumes(work: Workspace, volumes: Iterable[str]) -> None:
-    """Declared ones are there for programs, as in the classic builder."""
+    """Make the directories of declared volumes, as the classic builder does."""
     with work.acting():
         for path in sorted(volumes):
             make_dirs_beneath(work.path, path)
 
 
-async def _tell(emit: Emit, data: bytes, is_stderr: bool) -> None:
-    emit(progress.Output(data, is_stderr))
+async def _pass_output(emit: Emit, data: bytes, is_stderr: bool) -> None:
+    emit(progress.ProgramOutput(data, is_stderr))
     await emit.ready()

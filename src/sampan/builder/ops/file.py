@@ -10,34 +10,35 @@ from collections.abc import Sequence
 
 import msgspec
 
-from sampan.builder.cache_keys import Key, cache_key
+from sampan.builder.cache_keys import CacheKey, make_cache_key
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.exporters import StepRecord
-from sampan.builder.fetched import Fetched, Wanted
+from sampan.builder.fetched import CopySources, FetchedSources
 from sampan.builder.modes import ModeChange
 from sampan.builder.newfolders import NewFolders
-from sampan.builder.ops.tools import Parts
-from sampan.builder.placing import Placement, place
+from sampan.builder.ops.tools import StepTools
+from sampan.builder.placing import CopyRules, place
 from sampan.builder.progress import Emit
-from sampan.builder.results import Files, Result, state_of
+from sampan.builder.results import SourceFiles, VertexResult, require_state
 from sampan.builder.selection import (
     Selected,
-    content_hash,
+    hash_selection,
     select,
     select_with_parents,
 )
-from sampan.builder.trees import Tree
+from sampan.builder.trees import FileTree
 from sampan.lib.dataclass import dataclass, replace
 from sampan.store.image_records import LocalLayer
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Transfer:
-    """Expanded. `destination` is absolute and keeps its trailing slash; `note` is what history
-    shows before the hash. `linked`: the files are a layer that knows nothing of those below."""
+class CopyPlan:
+    """One expanded COPY or ADD. `destination` is absolute and keeps its trailing slash; `note` and
+    `written_sources` are for the history. `linked`: the layer is made without seeing those below.
+    """
 
     keyword: str
-    wanted: Wanted
+    wanted: CopySources
     destination: str
     chown: str
     chmod: str
@@ -50,31 +51,31 @@ class Transfer:
     written_sources: str
 
 
-class FileOp:
-    """`record.command` still lacks the content hash: its last word is completed here."""
+class CopyOp:
+    """Copies files into a new layer. `key` completes `record.command` with the files' hash."""
 
-    def __init__(self, transfer: Transfer, record: StepRecord, parts: Parts) -> None:
+    def __init__(self, transfer: CopyPlan, record: StepRecord, parts: StepTools) -> None:
         self._transfer = transfer
         self._record = record
         self.parts = parts
-        self._fetched = Fetched(transfer.wanted, parts.downloader, parts.workers)
+        self._fetched = FetchedSources(transfer.wanted, parts.downloader, parts.workers)
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         transfer = self._transfer
         await self._fetched.fetch()
         async with self.parts.workspaces.open_tree(inputs[1]) as tree:
             selected = await self.parts.workers.run(
-                self._select, tree, isinstance(inputs[1], Files)
+                self._select, tree, isinstance(inputs[1], SourceFiles)
             )
             files: dict[str, str] = {}
-            hashed = await self.parts.workers.run(content_hash, selected, files)
+            hashed = await self.parts.workers.run(hash_selection, selected, files)
         text = f"#(nop) {transfer.note}{hashed} in {transfer.destination} "
         shell = self._record.command
         keyed = replace(self._record, command=(*shell, text))
         # Names of sources stay out of the key: a stage may be renamed without a new build.
         shown = f"{transfer.note}{transfer.written_sources} {transfer.destination} # {hashed}"
         self._record = replace(self._record, command=(*shell, f"#(nop) {shown}"))
-        key = cache_key(
+        key = make_cache_key(
             "file",
             inputs[0].identity,
             files=files,
@@ -86,30 +87,30 @@ class FileOp:
         if not transfer.linked and " /" not in transfer.destination:  # history says it all
             told = transfer.unpack is None or not transfer.wanted.is_add
             key = replace(key, record=self._record) if told else key
-        apart = cache_key(
+        apart = make_cache_key(
             "layer",
-            "" if transfer.linked else f"on {state_of(inputs[0]).chain_id}",
+            "" if transfer.linked else f"on {require_state(inputs[0]).chain_id}",
             text,
             chmod=transfer.chmod,
             unpack=transfer.unpack,
-            from_context=isinstance(inputs[1], Files),
+            from_context=isinstance(inputs[1], SourceFiles),
             epoch_ns=self._record.epoch_ns,
         )
         return replace(key, apart=apart.digest)
 
-    async def put_on(self, inputs: Sequence[Result], layer: LocalLayer) -> Result:
-        state = state_of(inputs[0])
+    async def put_on(self, inputs: Sequence[VertexResult], layer: LocalLayer) -> VertexResult:
+        state = require_state(inputs[0])
         restacked = await self.parts.workspaces.restack(state, layer)
         return await self.parts.commit(state, restacked, self._record)
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
-        state = state_of(inputs[0])
-        from_context = isinstance(inputs[1], Files)
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        state = require_state(inputs[0])
+        from_context = isinstance(inputs[1], SourceFiles)
         transfer = self._transfer
         make = self.parts.workspaces.stacked if transfer.linked else self.parts.workspaces.writable
         async with self.parts.workspaces.open_tree(inputs[1]) as tree, make(state) as work:
             selected = await self.parts.workers.run(self._select, tree, from_context)
-            placement = Placement(
+            placement = CopyRules(
                 keyword=transfer.keyword,
                 destination=transfer.destination,
                 chown=transfer.chown,
@@ -123,7 +124,7 @@ class FileOp:
             layer = await work.commit(later)
             return await self.parts.commit(state, layer, self._record)
 
-    def _select(self, tree: Tree, from_context: bool) -> list[Selected]:
+    def _select(self, tree: FileTree, from_context: bool) -> list[Selected]:
         transfer, fetched = self._transfer, self._fetched
         keyword = transfer.keyword
         choose = select_with_parents if transfer.parents else select

@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from typing import Protocol
 
-from sampan.builder.cache_keys import Key
+from sampan.builder.cache_keys import CacheKey
 from sampan.builder.progress import Emit
-from sampan.builder.results import Files, Result, State
-from sampan.builder.trees import Tree
+from sampan.builder.results import ImageState, SourceFiles, VertexResult
+from sampan.builder.trees import FileTree
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.dataclass import KW_ONLY, dataclass
 from sampan.oci.platform import Platform
@@ -14,14 +14,14 @@ from sampan.store.image_records import Image
 
 
 class BaseImages(Protocol):
-    """Where base images come from."""
+    """The origin of base images."""
 
     async def resolve(
         self, reference: str, *, platform: Platform | None, pull: bool, emit: Emit
     ) -> Image:
-        """The image, from the store or (missing, or with `pull`) from its registry.
+        """Return an image from the store; pull it first if it is missing, or with `pull`.
 
-        Raises InvalidReference, NotFound, or what the registry said.
+        Raises InvalidReference, NotFound, or the registry's failure.
         """
         ...
 
@@ -33,7 +33,7 @@ class BadFrom(InvalidArgument):
 
 @dataclass(slots=True, eq=False, repr=False)
 class ImageSource:
-    """`reference` is expanded; None for `platform` is whatever is there."""
+    """Resolves an image. With None for `platform`, any that is here will do."""
 
     images: BaseImages
     reference: str
@@ -42,10 +42,10 @@ class ImageSource:
     pull: bool
     is_from_flag: bool = False
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         return None
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
         try:
             image = await self.images.resolve(
                 self.reference, platform=self.platform, pull=self.pull, emit=emit
@@ -54,44 +54,44 @@ class ImageSource:
             if self.is_from_flag:
                 raise BadFrom(self.reference, error.message) from error
             raise
-        return State(image)
+        return ImageState(image)
 
 
 class ScratchSource:
-    """FROM scratch: nothing."""
+    """Returns the empty state of FROM scratch."""
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         return None
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
-        return State()
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        return ImageState()
 
 
-class Context(Protocol):
+class BuildContext(Protocol):
     """The build context, which may have to be fetched when a step first needs it."""
 
-    async def tree(self, *, whole: bool) -> Tree:
-        """`whole`: also what no instruction of the Dockerfile names; triggers of bases do."""
+    async def tree(self, *, whole: bool) -> FileTree:
+        """Return the files; with `whole` also those that no instruction names, as triggers need."""
         ...
 
 
 class GivenContext:
     """A context that is here already."""
 
-    def __init__(self, tree: Tree) -> None:
+    def __init__(self, tree: FileTree) -> None:
         self._tree = tree
 
-    async def tree(self, *, whole: bool) -> Tree:
+    async def tree(self, *, whole: bool) -> FileTree:
         return self._tree
 
 
 class ContextSource:
-    def __init__(self, context: Context, *, whole: bool) -> None:
+    def __init__(self, context: BuildContext, *, whole: bool) -> None:
         self._context = context
         self._whole = whole
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         return None
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
-        return Files(await self._context.tree(whole=self._whole))
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        return SourceFiles(await self._context.tree(whole=self._whole))

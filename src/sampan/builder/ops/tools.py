@@ -3,7 +3,7 @@
 from sampan.builder.executor import StepSession
 from sampan.builder.exporters import ImageExporter, NewLayer, StepRecord
 from sampan.builder.fetched import Downloader
-from sampan.builder.results import State
+from sampan.builder.results import ImageState
 from sampan.builder.step_mounts import StepMounts
 from sampan.builder.workspace import Workspaces
 from sampan.lib.dataclass import dataclass
@@ -12,8 +12,8 @@ from sampan.oci.platform import Platform
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Parts:
-    """What ops are made with; one per build."""
+class StepTools:
+    """The services and settings of one build."""
 
     session: StepSession
     workspaces: Workspaces
@@ -26,6 +26,8 @@ class Parts:
     step_mounts: StepMounts
     entitlements: frozenset[str]
 
-    async def commit(self, state: State, layer: NewLayer | None, record: StepRecord) -> State:
+    async def commit(
+        self, state: ImageState, layer: NewLayer | None, record: StepRecord
+    ) -> ImageState:
         """Store the image of a step that continues `state`; this is the step's commit point."""
         return await self.workers.run(self.exporter.commit, state, layer, record)

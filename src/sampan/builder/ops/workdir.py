@@ -6,12 +6,12 @@ from pathlib import Path
 import msgspec
 
 from sampan.builder import progress
-from sampan.builder.cache_keys import Key, cache_key
+from sampan.builder.cache_keys import CacheKey, make_cache_key
 from sampan.builder.exporters import StepRecord
-from sampan.builder.ops.tools import Parts
+from sampan.builder.ops.tools import StepTools
 from sampan.builder.owner import resolve_owner
 from sampan.builder.progress import Emit
-from sampan.builder.results import Result, state_of
+from sampan.builder.results import VertexResult, require_state
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import random_id
@@ -25,19 +25,21 @@ class NotADirectory(InvalidArgument):
 
 @dataclass(slots=True, eq=False, repr=False)
 class WorkdirOp:
-    """Missing parts of the path are made for the present USER, as in BuildKit, mode 0755."""
+    """Makes the missing parts of the path for the present USER, with mode 0755, as BuildKit
+    does.
+    """
 
     path: str
     record: StepRecord
-    parts: Parts
+    parts: StepTools
 
-    async def key(self, inputs: Sequence[Result]) -> Key | None:
+    async def key(self, inputs: Sequence[VertexResult]) -> CacheKey | None:
         record = msgspec.to_builtins(self.record)
-        key = cache_key("workdir", inputs[0].identity, path=self.path, **record)
+        key = make_cache_key("workdir", inputs[0].identity, path=self.path, **record)
         return replace(key, record=self.record)
 
-    async def run(self, inputs: Sequence[Result], emit: Emit) -> Result:
-        state = state_of(inputs[0])
+    async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
+        state = require_state(inputs[0])
         container = random_id()
         emit(progress.Running(container))
         async with self.parts.workspaces.writable(state) as work:

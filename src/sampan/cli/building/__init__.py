@@ -1,1 +1,1 @@
-"""`build` over BuildKit's protocol: what is asked for, and how its progress is shown."""
+"""`build` over BuildKit's protocol: the request, and the displays of its progress."""

@@ -26,8 +26,10 @@ _SUCCESS = b"\0\0\0\1\6"
 
 
 @contextmanager
-def lent(wanted: Mapping[str, list[str]]) -> Iterator[dict[str, str]]:
-    """Sockets by id. `wanted` has a socket or key files for each. Raises Exit."""
+def lend_agents(wanted: Mapping[str, list[str]]) -> Iterator[dict[str, str]]:
+    """Yield the agents' sockets by id; start an agent for each id that has key files. Raises
+    Exit.
+    """
     with ExitStack() as stack:
         found = {}
         for identifier, paths in wanted.items():
@@ -36,12 +38,13 @@ def lent(wanted: Mapping[str, list[str]]) -> Iterator[dict[str, str]]:
                     raise Exit(1, f"ERROR: --ssh: only single socket allowed for {identifier}")
                 found[identifier] = paths[0]
             else:
-                found[identifier] = stack.enter_context(_started(paths))
+                found[identifier] = stack.enter_context(_start_agent(paths))
         yield found
 
 
 @contextmanager
-def _started(keys: list[str]) -> Iterator[str]:
+def _start_agent(keys: list[str]) -> Iterator[str]:
+    """Run an ssh-agent with these key files, and yield its socket."""
     with tempfile.TemporaryDirectory(prefix="sampan-ssh-") as folder:
         address = f"{folder}/agent.sock"
         try:
@@ -71,9 +74,10 @@ def _wait_for(address: str, agent: subprocess.Popen[bytes]) -> None:
 
 
 def _add(key: str, address: str) -> None:
+    """Add a key to the agent, without a name if its format allows that, as buildx does."""
     with open(key, "rb") as file:
         content = file.read()
-    request = added_identity(content)
+    request = make_add_request(content)
     if request is not None and _hand_over(request, address):
         return
     done = subprocess.run(
@@ -89,7 +93,7 @@ def _add(key: str, address: str) -> None:
 
 
 def _hand_over(request: bytes, address: str) -> bool:
-    """Whether the agent took it."""
+    """Send a request to the agent, and return whether it succeeded."""
     with socket.socket(socket.AF_UNIX) as agent:
         agent.connect(address)
         agent.sendall(request)
@@ -103,10 +107,10 @@ _ADD_IDENTITY = 17
 _CHECKS_BYTES = 8  # two equal numbers that tell whether a passphrase was right
 
 
-def added_identity(content: bytes) -> bytes | None:
-    """The request that hands the key over without a name.
+def make_add_request(content: bytes) -> bytes | None:
+    """Return the request that adds a private key of OpenSSH's format to an agent, unnamed.
 
-    None for keys with a passphrase, for several in one file, and for other formats.
+    Return None for a key with a passphrase, for several in one file, and for other formats.
     """
     text = content.partition(_BEGIN)[2].partition(_END)[0]
     try:
@@ -116,18 +120,18 @@ def added_identity(content: bytes) -> bytes | None:
     if not data.startswith(_MAGIC):
         return None
     (cipher, _, _), rest = _take(data[len(_MAGIC) :], 3)
-    if cipher != _PLAIN or rest[:4] != _number(1):
+    if cipher != _PLAIN or rest[:4] != _encode_number(1):
         return None
     (_, secret), _ = _take(rest[4:], 2)
     fields, _ = _take(secret[_CHECKS_BYTES:])
     if len(fields) < 2:
         return None
-    body = bytes([_ADD_IDENTITY]) + b"".join(map(_string, [*fields[:-1], b""]))
-    return _string(body)
+    body = bytes([_ADD_IDENTITY]) + b"".join(map(_encode_string, [*fields[:-1], b""]))
+    return _encode_string(body)
 
 
 def _take(data: bytes, count: int = 0) -> tuple[list[bytes], bytes]:
-    """So many strings, each after its length, and what follows; 0: up to the padding."""
+    """Split off `count` strings, each after its length, or all with 0; also return the rest."""
     found: list[bytes] = []
     while len(data) >= 4 and (not count or len(found) < count):
         size = int.from_bytes(data[:4], "big")
@@ -138,9 +142,9 @@ def _take(data: bytes, count: int = 0) -> tuple[list[bytes], bytes]:
     return found + [b""] * (count - len(found)), data
 
 
-def _number(value: int) -> bytes:
+def _encode_number(value: int) -> bytes:
     return value.to_bytes(4, "big")
 
 
-def _string(value: bytes) -> bytes:
-    return _number(len(value)) + value
+def _encode_string(value: bytes) -> bytes:
+    return _encode_number(len(value)) + value

@@ -1,4 +1,4 @@
-"""--attest, --provenance and --sbom: what an image shall say of its own making.
+"""--attest, --provenance and --sbom: the attestations that an image is to get.
 
     --attest type=provenance,mode=max    attest:provenance = type=provenance,mode=max
     --provenance mode=max                the same; true for the short one
@@ -9,7 +9,7 @@ The last one of a type holds; `disabled=true` and `false` take it back.
 
 from __future__ import annotations
 
-from sampan.cli.building.fields import checked, pairs
+from sampan.cli.building.fields import guard_flag, pairs
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -21,11 +21,11 @@ _NAMES = frozenset({"type", "disabled"})  # others may be a generator's own
 _OFF = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 
 
-def list_wanted(flags: Flags) -> dict[str, str]:
-    """Attributes of the frontend. Raises Exit."""
+def list_attestations(flags: Flags) -> dict[str, str]:
+    """Return the frontend's `attest:` attributes for the flags. Raises Exit."""
     found: dict[str, str] = {}
     for text in flags.items("attest"):
-        checked("attest", lambda text: _add(found, text))(text)
+        guard_flag("attest", lambda text: _add(found, text))(text)
     for name in SHORTHANDS:
         text = flags.text(name)
         if text in _ON:
@@ -35,12 +35,12 @@ def list_wanted(flags: Flags) -> dict[str, str]:
         elif text:
             text = f"type={name},{text}"
         if text:
-            checked(name, lambda text: _add(found, text))(text)
+            guard_flag(name, lambda text: _add(found, text))(text)
     return {f"attest:{kind}": text for kind, text in found.items() if text}
 
 
 def _add(found: dict[str, str], text: str) -> None:
-    """Raises ValueError."""
+    """Parse one attestation into `found`; a disabled one becomes "". Raises ValueError."""
     attributes = pairs(text, known=_NAMES)
     kind = attributes.pop("type", "")
     if not kind:

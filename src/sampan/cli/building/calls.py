@@ -1,4 +1,4 @@
-"""--call: a question about the Dockerfile in a build's place, and how its answer is shown.
+"""--call: a question about the Dockerfile instead of a build, and the display of its answer.
 
     check      what is doubtful in it; the status is 1 when there is anything
     outline    arguments, secrets and agents that a target takes
@@ -28,8 +28,8 @@ _REQUESTS = {
 }
 
 
-class Question:
-    """`request` is what the frontend is asked."""
+class FrontendCall:
+    """A value of --call; `request` is its name for the frontend."""
 
     __slots__ = ("as_json", "ignores_status", "request")
 
@@ -41,8 +41,8 @@ class Question:
         self.ignores_status = ignores_status
 
 
-def read_call(text: str) -> Question | None:
-    """None for a build. Raises ValueError."""
+def read_call(text: str) -> FrontendCall | None:
+    """Parse --call; return None for an ordinary build. Raises ValueError."""
     name, as_json, ignores_status = "", False, False
     for field in fields(text):
         key, equals, value = field.partition("=")
@@ -60,23 +60,23 @@ def read_call(text: str) -> Question | None:
         raise ValueError(
             f"{name} is none of build, {', '.join(sorted(_REQUESTS.keys() - {'lint'}))}"
         )
-    return Question(_REQUESTS[name], as_json=as_json, ignores_status=ignores_status)
+    return FrontendCall(_REQUESTS[name], as_json=as_json, ignores_status=ignores_status)
 
 
-def read_check(text: str) -> Question | None:
-    """--check. Raises ValueError."""
+def read_check(text: str) -> FrontendCall | None:
+    """Parse --check, a switch that stands for --call=check. Raises ValueError."""
     from sampan.cli.flags import READERS
 
     return read_call("check" if READERS["bool"](text) else "build")
 
 
-def question_of(flags: Flags) -> Question | None:
+def find_call(flags: Flags) -> FrontendCall | None:
     found = flags.value("call")
-    return found if isinstance(found, Question) else None
+    return found if isinstance(found, FrontendCall) else None
 
 
-def show_answer(question: Question, answer: Mapping[str, str]) -> int:
-    """Returns the exit status."""
+def show_answer(question: FrontendCall, answer: Mapping[str, str]) -> int:
+    """Print the answer, and return the exit status."""
     if question.as_json:
         sys.stdout.write(answer.get("result.json", "{}").rstrip("\n") + "\n")
     elif question.request == _REQUESTS["check"]:

@@ -1,4 +1,4 @@
-"""What is said after the last step: why steps weren't cached, warnings, and how a build failed.
+"""The texts after the last step: reasons for cache misses, warnings, and the failure.
 
 Not cached:
   #7 [2/3] COPY . /app: file app/x.py changed
@@ -39,7 +39,7 @@ _SOURCE = "errdefs.Source+json"
 _SHOWN_LOG = 50
 
 
-def explanations(trace: Trace) -> str:
+def render_explanations(trace: Trace) -> str:
     found = [
         f"  #{step.number} {step.name}: {step.reason.removeprefix('not cached: ')}\n"
         for step in trace.explained()
@@ -47,26 +47,26 @@ def explanations(trace: Trace) -> str:
     return "".join(["\nNot cached:\n", *found]) if found else "\nAll steps were cached.\n"
 
 
-def warnings(found: list[VertexWarning]) -> str:
+def render_warnings(found: list[VertexWarning]) -> str:
     if not found:
         return ""
     count = "1 warning" if len(found) == 1 else f"{len(found)} warnings"
-    lines = [f" - {_warning(one)}\n" for one in found]
+    lines = [f" - {_render_warning(one)}\n" for one in found]
     return "".join([f"\n {count} found:\n", *lines])
 
 
-def _warning(one: VertexWarning) -> str:
+def _render_warning(one: VertexWarning) -> str:
     text = one.short.decode("utf-8", "replace")
     line = next((span.start.line for span in one.ranges if span.start is not None), 0)
     return f"{text} (line {line})" if line and "(line " not in text else text
 
 
 def failure(trace: Trace, status: Status) -> str:
-    """Everything about it but the last line."""
-    return "".join([*_log(trace), *_source(status)])
+    """Return the failed step's last output and its lines in the Dockerfile."""
+    return "".join([*_render_log(trace), *_render_source(status)])
 
 
-def _log(trace: Trace) -> Iterator[str]:
+def _render_log(trace: Trace) -> Iterator[str]:
     step = trace.failed()
     if step is None or not step.lines:
         return
@@ -76,18 +76,18 @@ def _log(trace: Trace) -> Iterator[str]:
     yield "------\n"
 
 
-def _source(status: Status) -> Iterator[str]:
+def _render_source(status: Status) -> Iterator[str]:
     for detail in status.details:
         if not detail.type_url.endswith(_SOURCE):
             continue
         try:
             source = json.loads(detail.value)
-            yield from _marked(source["info"], source["ranges"])
+            yield from _mark_lines(source["info"], source["ranges"])
         except (KeyError, TypeError, ValueError, binascii.Error):
             continue  # an engine with other words: the message is all there is
 
 
-def _marked(info: dict[str, Any], ranges: list[dict[str, Any]]) -> Iterator[str]:
+def _mark_lines(info: dict[str, Any], ranges: list[dict[str, Any]]) -> Iterator[str]:
     lines = base64.b64decode(info["data"]).decode("utf-8", "replace").splitlines()
     failed = {
         number

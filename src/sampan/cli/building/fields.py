@@ -22,8 +22,8 @@ ANNOTATED = ("manifest", "index", "manifest-descriptor", "index-descriptor")
 SECRET_LIMIT_BYTES = 500 << 10  # of a secret: BuildKit's
 
 
-class Wanted:
-    """One -o: an exporter's type, its attributes, and where its result goes here ("" nowhere)."""
+class OutputFlag:
+    """One -o: an exporter's type, its attributes, and its local destination ("" for none)."""
 
     __slots__ = ("attributes", "dest", "kind")
 
@@ -34,12 +34,13 @@ class Wanted:
 
     @property
     def is_layout(self) -> bool:
-        """An image that is to be a directory."""
+        """Return whether the image is to become a directory."""
         is_off = not BOOLEANS.get(self.attributes.get("tar") or "true", True)
         return self.kind in {"oci", "docker"} and is_off
 
 
 def fields(text: str) -> list[str]:
+    """Split one line of CSV. Raises ValueError."""
     try:
         return next(csv.reader([text], strict=True), [])
     except csv.Error as error:
@@ -47,7 +48,9 @@ def fields(text: str) -> list[str]:
 
 
 def pairs(text: str, *, known: frozenset[str] | None = None) -> dict[str, str]:
-    """Letter case counts only in names that aren't `known`; None: never. Raises ValueError."""
+    """Parse `name=value,...`. Names in `known` become lower case; with None all do. Raises
+    ValueError.
+    """
     found = {}
     for field in fields(text):
         name, equals, value = field.partition("=")
@@ -58,12 +61,12 @@ def pairs(text: str, *, known: frozenset[str] | None = None) -> dict[str, str]:
     return found
 
 
-def output(text: str) -> Wanted:
-    """Raises ValueError."""
+def parse_output(text: str) -> OutputFlag:
+    """Parse a value of -o. Raises ValueError."""
     if text == "-":
-        return Wanted("tar", {}, "-")
+        return OutputFlag("tar", {}, "-")
     if "=" not in text:
-        return Wanted("local", {}, text)
+        return OutputFlag("local", {}, text)
     attributes = pairs(text)
     kind = attributes.pop("type", "")
     dest = attributes.pop("dest", "")
@@ -77,14 +80,14 @@ def output(text: str) -> Wanted:
         raise ValueError("dest is required for local output")
     if kind in {"tar", "oci", "docker"} and not dest:
         dest = "-"
-    found = Wanted(kind, attributes, dest)
+    found = OutputFlag(kind, attributes, dest)
     if found.is_layout and dest == "-":
         raise ValueError(f"dest is required for {kind} output with tar=false")
     return found
 
 
-def annotation(text: str) -> dict[str, str]:
-    """Attributes of exporters for `[KIND[PLATFORM],...:]NAME=VALUE`. Raises ValueError."""
+def parse_annotation(text: str) -> dict[str, str]:
+    """Convert `[KIND[PLATFORM],...:]NAME=VALUE` to attributes of exporters. Raises ValueError."""
     name, _, value = text.partition("=")
     kinds, colon, plain = name.partition(":")
     if not colon:
@@ -98,8 +101,8 @@ def annotation(text: str) -> dict[str, str]:
     return found
 
 
-def cache_entry(text: str) -> tuple[str, dict[str, str]]:
-    """Type and attributes; a bare name is an image in a registry. Raises ValueError."""
+def parse_cache_entry(text: str) -> tuple[str, dict[str, str]]:
+    """Return a cache's type and attributes; a bare name means a registry. Raises ValueError."""
     if "=" not in text:
         return "registry", {"ref": text}
     attributes = pairs(text)
@@ -109,8 +112,10 @@ def cache_entry(text: str) -> tuple[str, dict[str, str]]:
     return kind, attributes
 
 
-def secret(text: str, environment: Mapping[str, str]) -> tuple[str, Callable[[], bytes]]:
-    """The id, and what reads the value. Raises ValueError."""
+def parse_secret(text: str, environment: Mapping[str, str]) -> tuple[str, Callable[[], bytes]]:
+    """Parse a value of --secret; return the id and a function that reads the secret. Raises
+    ValueError.
+    """
     found = pairs(text)
     kind = found.pop("type", "")
     identifier = found.pop("id", "")
@@ -141,8 +146,8 @@ def _read(path: str) -> bytes:
         return file.read()
 
 
-def agent(text: str, environment: Mapping[str, str]) -> tuple[str, list[str]]:
-    """An agent's id, and its socket or keys. Raises ValueError."""
+def parse_agent(text: str, environment: Mapping[str, str]) -> tuple[str, list[str]]:
+    """Parse a value of --ssh; return the id and the socket or key files. Raises ValueError."""
     identifier, _, paths = text.partition("=")
     if not identifier:
         raise ValueError(f"invalid ssh value '{text}'")
@@ -160,8 +165,8 @@ def agent(text: str, environment: Mapping[str, str]) -> tuple[str, list[str]]:
     return identifier, found
 
 
-def checked(flag: str, read: Callable[[str], Read]) -> Callable[[str], Read]:
-    """`read` with its complaint as the end of the command."""
+def guard_flag(flag: str, read: Callable[[str], Read]) -> Callable[[str], Read]:
+    """Wrap `read` so that its ValueError ends the command with a message about `flag`."""
 
     def run(text: str) -> Read:
         try:

@@ -1,4 +1,4 @@
-"""What the steps of a build may use: --memory and its like, or all of them by --resource."""
+"""The limits of a build's steps: --memory and its like, or --resource."""
 
 from __future__ import annotations
 
@@ -30,7 +30,9 @@ _ATTRIBUTES = {  # of the frontend
 
 
 def list_limits(flags: Flags) -> dict[str, str]:
-    """Attributes of the frontend; those of --resource count. Raises Exit."""
+    """Return the limits as attributes of the frontend; --resource wins over other flags. Raises
+    Exit.
+    """
     words = []
     for item in flags.items("resource"):
         name, equals, value = item.partition("=")

@@ -15,13 +15,13 @@ import os
 import time
 import unicodedata
 
-from sampan.cli.building.trace import status_text
+from sampan.cli.building.trace import format_status
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import TextIO
 
-    from sampan.cli.building.trace import Line, Step, Trace
+    from sampan.cli.building.trace import LogLine, Trace, TracedStep
     from sampan.wire.buildkit.control import StatusResponse
 
 LOG_LINES = 6
@@ -30,7 +30,7 @@ _BLUE, _RED, _FAINT, _PLAIN = "\x1b[34m", "\x1b[31m", "\x1b[2m", "\x1b[0m"
 _NARROWEST = 40
 
 
-class Live:
+class LiveDisplay:
     """See run.Display."""
 
     def __init__(self, trace: Trace, out: TextIO, *, colours: bool = True) -> None:
@@ -40,8 +40,8 @@ class Live:
         self._drawn = 0
         self._began_s = time.time()
 
-    def update(self, update: StatusResponse, lines: list[tuple[str, Line]]) -> None:
-        """Drawn at the next tick."""
+    def update(self, update: StatusResponse, lines: list[tuple[str, LogLine]]) -> None:
+        """Do nothing: the next tick draws the trace."""
 
     def tick(self) -> None:
         self._draw(finished=False)
@@ -50,20 +50,20 @@ class Live:
         self._draw(finished=True)
 
     def _draw(self, *, finished: bool) -> None:
-        columns, rows = _size(self._out)
-        block = self._block(columns, rows, finished=finished)
+        columns, rows = _measure_terminal(self._out)
+        block = self._render_block(columns, rows, finished=finished)
         up = f"\x1b[{self._drawn}A" if self._drawn else ""
         text = "".join(f"\x1b[2K{line}\n" for line in block)
         self._out.write(f"{up}\r{text}\x1b[J")
         self._out.flush()
         self._drawn = 0 if finished else len(block)
 
-    def _block(self, columns: int, rows: int, *, finished: bool) -> list[str]:
+    def _render_block(self, columns: int, rows: int, *, finished: bool) -> list[str]:
         steps = list(self._trace.steps.values())
         now_s = time.time()
         ended = sum(step.ended for step in steps)
         title = f"[+] Building {now_s - self._began_s:.1f}s ({ended}/{len(steps)})"
-        groups = [self._step(step, columns, now_s, finished=finished) for step in steps]
+        groups = [self._render_step(step, columns, now_s, finished=finished) for step in steps]
         if finished:
             return [f"{title} FINISHED", *(line for group in groups for line in group)]
         room = max(rows - 2, 1)
@@ -75,37 +75,42 @@ class Live:
         lines = [line for group in groups for line in group]
         return [title, *lines[-room:]]
 
-    def _step(self, step: Step, columns: int, now_s: float, *, finished: bool) -> list[str]:
+    def _render_step(
+        self, step: TracedStep, columns: int, now_s: float, *, finished: bool
+    ) -> list[str]:
         mark = "CANCELED " if step.canceled else "ERROR " if step.error else ""
         mark = mark or ("CACHED " if step.cached else "")
         took = f"{step.took_s(now_s):.1f}s"
-        lines = [self._row(f" => {mark}{step.name}", took, columns, _colour(step))]
+        lines = [self._render_row(f" => {mark}{step.name}", took, columns, _choose_colour(step))]
         if step.ended or finished:
             return lines
         statuses = list(step.statuses.values())[-STATUS_LINES:]
         return [
             *lines,
-            *(self._row(f" => => {status_text(one)}", "", columns, "") for one in statuses),
             *(
-                self._row(f" => => # {one.text}", "", columns, _FAINT)
+                self._render_row(f" => => {format_status(one)}", "", columns, "")
+                for one in statuses
+            ),
+            *(
+                self._render_row(f" => => # {one.text}", "", columns, _FAINT)
                 for one in step.lines[-LOG_LINES:]
             ),
         ]
 
-    def _row(self, text: str, right: str, columns: int, colour: str) -> str:
+    def _render_row(self, text: str, right: str, columns: int, colour: str) -> str:
         room = columns - len(right) - (1 if right else 0)
-        row = fitted(text, room) + (f" {right}" if right else "")
+        row = fit_width(text, room) + (f" {right}" if right else "")
         return f"{colour}{row}{_PLAIN}" if colour and self._colours else row
 
 
-def _colour(step: Step) -> str:
+def _choose_colour(step: TracedStep) -> str:
     if step.error:
         return _RED
     return _BLUE if step.ended else ""
 
 
-def fitted(text: str, columns: int) -> str:
-    """Exactly `columns` wide: cut, or filled up. Control characters would move the cursor."""
+def fit_width(text: str, columns: int) -> str:
+    """Cut or pad a text to exactly `columns` wide, and drop its control characters."""
     kept: list[str] = []
     used = 0
     for char in text.expandtabs(4):
@@ -119,8 +124,8 @@ def fitted(text: str, columns: int) -> str:
     return "".join(kept) + " " * (columns - used)
 
 
-def _size(out: TextIO) -> tuple[int, int]:
-    """Columns and rows. The last column stays free: some terminals wrap when it is written."""
+def _measure_terminal(out: TextIO) -> tuple[int, int]:
+    """Return columns and rows, without the last column: some terminals wrap there."""
     try:
         found = os.get_terminal_size(out.fileno())
     except (OSError, ValueError):

@@ -1,4 +1,4 @@
-"""Where a build's files came from on this machine, kept in buildx's own files for `history`.
+"""The local paths of past builds, kept in buildx's own files for `history`.
 
     <config>/buildx/refs/<builder>/<node>/<ref>   {"Target", "LocalPath", "DockerfilePath"}
 
@@ -24,20 +24,20 @@ NODE = "default/default"  # the builder and its node: the engine itself
 _DEFAULT_FILE = "/Dockerfile"
 
 
-def _folder(context: Context) -> str:
+def _locate_folder(context: Context) -> str:
     root = context.environment.get("BUILDX_CONFIG") or f"{context.directory}/buildx"
     return f"{root}/refs/{NODE}"
 
 
 def remember(context: Context, reference: str, source: str, dockerfile: str) -> None:
-    """A build without a name is no failure."""
+    """Store the paths of a build's context and Dockerfile; a failure to write is ignored."""
     is_local = source != "-" and not source.startswith(REMOTE)
     if is_local:
         source = os.path.abspath(source)
         dockerfile = dockerfile and os.path.abspath(dockerfile)
         dockerfile = dockerfile or f"{source}{_DEFAULT_FILE}"
     place = {"Target": "default", "LocalPath": source, "DockerfilePath": dockerfile}
-    folder = _folder(context)
+    folder = _locate_folder(context)
     with suppress(OSError):
         os.makedirs(folder, mode=0o700, exist_ok=True)
         with open(f"{folder}/{reference}", "w", encoding="utf-8") as file:
@@ -45,9 +45,9 @@ def remember(context: Context, reference: str, source: str, dockerfile: str) -> 
 
 
 def recall(context: Context, reference: str) -> tuple[str, str]:
-    """The context and the Dockerfile, "" if they aren't known."""
+    """Return the paths of a build's context and Dockerfile, "" if they aren't known."""
     try:
-        with open(f"{_folder(context)}/{os.path.basename(reference)}", "rb") as file:
+        with open(f"{_locate_folder(context)}/{os.path.basename(reference)}", "rb") as file:
             found = decode(file.read())
     except (OSError, NotJson):
         return "", ""
@@ -58,7 +58,7 @@ def recall(context: Context, reference: str) -> tuple[str, str]:
 
 def forget(context: Context, reference: str) -> None:
     with suppress(OSError):
-        os.unlink(f"{_folder(context)}/{os.path.basename(reference)}")
+        os.unlink(f"{_locate_folder(context)}/{os.path.basename(reference)}")
 
 
 def name_build(attributes: Mapping[str, str], source: str, dockerfile: str) -> str:

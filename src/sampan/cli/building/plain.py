@@ -12,19 +12,19 @@ from __future__ import annotations
 
 import time
 
-from sampan.cli.building.trace import status_text
+from sampan.cli.building.trace import format_status
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import TextIO
 
-    from sampan.cli.building.trace import Line, Step, Trace
+    from sampan.cli.building.trace import LogLine, Trace, TracedStep
     from sampan.wire.buildkit.control import StatusResponse
 
 PATIENCE_S = 5.0
 
 
-class Plain:
+class PlainDisplay:
     """See run.Display."""
 
     def __init__(self, trace: Trace, out: TextIO) -> None:
@@ -35,16 +35,16 @@ class Plain:
         self._current = ""
         self._since_s = 0.0
 
-    def update(self, update: StatusResponse, lines: list[tuple[str, Line]]) -> None:
+    def update(self, update: StatusResponse, lines: list[tuple[str, LogLine]]) -> None:
         for status in update.statuses:
             step = self._trace.steps.get(status.vertex)
             if step is not None and status.completed is not None:
-                self._say(status.vertex, f"#{step.number} {status_text(status)}")
+                self._queue_line(status.vertex, f"#{step.number} {format_status(status)}")
         for digest, line in lines:
             number = self._trace.steps[digest].number
-            self._say(digest, f"#{number} {line.after_s:.3f} {line.text}")
+            self._queue_line(digest, f"#{number} {line.after_s:.3f} {line.text}")
         for record in update.vertexes:
-            self._step(record.digest, self._trace.steps[record.digest])
+            self._note_step(record.digest, self._trace.steps[record.digest])
         self._print()
 
     def tick(self) -> None:
@@ -54,17 +54,17 @@ class Plain:
         for digest in list(self._waiting):
             self._show(digest)
 
-    def _step(self, digest: str, step: Step) -> None:
+    def _note_step(self, digest: str, step: TracedStep) -> None:
         self._waiting.setdefault(digest, [])
         if step.ended and digest not in self._told:
             self._told.add(digest)
-            self._say(digest, f"#{step.number} {_end(step)}")
+            self._queue_line(digest, f"#{step.number} {_word_end(step)}")
 
-    def _say(self, digest: str, line: str) -> None:
+    def _queue_line(self, digest: str, line: str) -> None:
         self._waiting.setdefault(digest, []).append(line)
 
     def _print(self) -> None:
-        """The current step's lines; then those of others, if it is done or had its time."""
+        """Print the current step's lines, then those of others if it has ended or had its time."""
         while self._waiting:
             current = self._current
             if current in self._waiting:
@@ -94,7 +94,7 @@ class Plain:
         self._out.write("".join(f"{line}\n" for line in lines))
 
 
-def _end(step: Step) -> str:
+def _word_end(step: TracedStep) -> str:
     if step.canceled:
         return "CANCELED"
     if step.error:

@@ -10,7 +10,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, TextIO
 
-    from sampan.cli.building.trace import Line
+    from sampan.cli.building.trace import LogLine
     from sampan.wire.buildkit.common import Position, Timestamp
     from sampan.wire.buildkit.control import StatusResponse, VertexWarning
 
@@ -21,15 +21,15 @@ class RawJson:
     def __init__(self, out: TextIO) -> None:
         self._out = out
 
-    def update(self, update: StatusResponse, lines: list[tuple[str, Line]]) -> None:
+    def update(self, update: StatusResponse, lines: list[tuple[str, LogLine]]) -> None:
         found = {
             "vertexes": [
                 {
                     "digest": one.digest,
                     "inputs": one.inputs,
                     "name": one.name,
-                    "started": _time(one.started),
-                    "completed": _time(one.completed),
+                    "started": _format_time(one.started),
+                    "completed": _format_time(one.completed),
                     "cached": one.cached,
                     "error": one.error,
                 }
@@ -42,9 +42,9 @@ class RawJson:
                     "name": one.name,
                     "total": one.total,
                     "current": one.current,
-                    "timestamp": _time(one.timestamp),
-                    "started": _time(one.started),
-                    "completed": _time(one.completed),
+                    "timestamp": _format_time(one.timestamp),
+                    "started": _format_time(one.started),
+                    "completed": _format_time(one.completed),
                 }
                 for one in update.statuses
             ],
@@ -52,14 +52,14 @@ class RawJson:
                 {
                     "vertex": one.vertex,
                     "stream": one.stream,
-                    "data": _bytes(one.msg),
-                    "timestamp": _time(one.timestamp),
+                    "data": _encode_bytes(one.msg),
+                    "timestamp": _format_time(one.timestamp),
                 }
                 for one in update.logs
             ],
-            "warnings": [_warning(one) for one in update.warnings],
+            "warnings": [_encode_warning(one) for one in update.warnings],
         }
-        told = {key: [_given(one) for one in ones] for key, ones in found.items() if ones}
+        told = {key: [_drop_empty(one) for one in ones] for key, ones in found.items() if ones}
         self._out.write(json.dumps(told, separators=(",", ":")) + "\n")
         self._out.flush()
 
@@ -70,34 +70,37 @@ class RawJson:
         return
 
 
-def _given(record: dict[str, Any]) -> dict[str, Any]:
-    """Empty members aren't written; a position or a count of 0 is no such thing."""
+def _drop_empty(record: dict[str, Any]) -> dict[str, Any]:
+    """Drop the empty members of a record, except those where 0 has a meaning."""
     kept = {"current", "stream", "level"}
     return {key: value for key, value in record.items() if value or key in kept}
 
 
-def _warning(one: VertexWarning) -> dict[str, Any]:
+def _encode_warning(one: VertexWarning) -> dict[str, Any]:
     info = one.info
     return {
         "vertex": one.vertex,
         "level": one.level,
-        "short": _bytes(one.short),
-        "detail": [_bytes(line) for line in one.detail],
+        "short": _encode_bytes(one.short),
+        "detail": [_encode_bytes(line) for line in one.detail],
         "url": one.url,
-        "sourceInfo": info and {"filename": info.filename, "data": _bytes(info.data)},
-        "range": [{"start": _place(span.start), "end": _place(span.end)} for span in one.ranges],
+        "sourceInfo": info and {"filename": info.filename, "data": _encode_bytes(info.data)},
+        "range": [
+            {"start": _encode_position(span.start), "end": _encode_position(span.end)}
+            for span in one.ranges
+        ],
     }
 
 
-def _place(position: Position | None) -> dict[str, int]:
+def _encode_position(position: Position | None) -> dict[str, int]:
     return {"line": position.line if position is not None else 0}
 
 
-def _bytes(data: bytes) -> str:
+def _encode_bytes(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-def _time(moment: Timestamp | None) -> str:
+def _format_time(moment: Timestamp | None) -> str:
     if moment is None:
         return ""
     whole = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(moment.seconds))

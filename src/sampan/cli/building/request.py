@@ -9,18 +9,18 @@ import sys
 from urllib.parse import quote
 
 from sampan.cli.building import fields
-from sampan.cli.building.attestations import list_wanted
-from sampan.cli.building.calls import question_of
+from sampan.cli.building.attestations import list_attestations
+from sampan.cli.building.calls import find_call
 from sampan.cli.building.limits import list_limits
 from sampan.cli.command import Exit
 from sampan.client.buildkit.layout import find_cache
-from sampan.client.buildkit.session import Output
+from sampan.client.buildkit.session import ExportTarget
 from sampan.wire.buildkit.control import CacheEntry, CacheOptions, Exporter, SolveRequest
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from sampan.cli.building.fields import Wanted
-    from sampan.cli.building.sources import Sources
+    from sampan.cli.building.fields import OutputFlag
+    from sampan.cli.building.sources import LocalSources
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
 
@@ -29,20 +29,20 @@ EPOCH = "SOURCE_DATE_EPOCH"
 _FILES = frozenset({"tar", "oci", "docker"})
 
 
-def outputs_of(flags: Flags) -> list[Wanted]:
-    """What becomes of the result; the engine's store when nothing is said."""
-    read = fields.checked("output", fields.output)
+def list_outputs(flags: Flags) -> list[OutputFlag]:
+    """Return the outputs of -o, --push and --load; without any, the engine's store. Raises Exit."""
+    read = fields.guard_flag("output", fields.parse_output)
     wanted = [read(text) for text in flags.items("output")]
     if flags.on("push"):
         images = [one for one in wanted if one.kind == "image"]
         for one in images:
             one.attributes["push"] = "true"
         if not images:
-            wanted.append(fields.Wanted("image", {"push": "true"}))
+            wanted.append(fields.OutputFlag("image", {"push": "true"}))
     if flags.on("load") and not any(one.kind == "moby" for one in wanted):
-        wanted.append(fields.Wanted("moby", {}))
+        wanted.append(fields.OutputFlag("moby", {}))
     if not wanted:
-        wanted.append(fields.Wanted("moby", {}))
+        wanted.append(fields.OutputFlag("moby", {}))
     if sum(one.is_layout for one in wanted) > 1:
         raise Exit(1, "ERROR: only one output of a build can have tar=false")
     for one in wanted:
@@ -55,15 +55,15 @@ def outputs_of(flags: Flags) -> list[Wanted]:
     return wanted
 
 
-def places_of(wanted: list[Wanted]) -> dict[int, Output]:
-    """By the number of the exporter in the request."""
+def list_targets(wanted: list[OutputFlag]) -> dict[int, ExportTarget]:
+    """Return the local destinations, by the number of their exporter in the request."""
     exporting = [one for one in wanted if one.kind != "cacheonly"]
-    return {number: _place(one) for number, one in enumerate(exporting) if one.dest}
+    return {number: _make_target(one) for number, one in enumerate(exporting) if one.dest}
 
 
-def _place(one: Wanted) -> Output:
+def _make_target(one: OutputFlag) -> ExportTarget:
     is_layout = one.is_layout
-    return Output(
+    return ExportTarget(
         one.dest,
         is_file=one.kind in _FILES and not is_layout,
         is_layout=is_layout,
@@ -71,10 +71,11 @@ def _place(one: Wanted) -> Output:
     )
 
 
-def solve_request(
-    context: Context, flags: Flags, sources: Sources, wanted: list[Wanted]
+def make_request(
+    context: Context, flags: Flags, sources: LocalSources, wanted: list[OutputFlag]
 ) -> SolveRequest:
-    read = fields.checked("annotation", fields.annotation)
+    """Return the Solve request for the flags; add further directories to `sources`. Raises Exit."""
+    read = fields.guard_flag("annotation", fields.parse_annotation)
     own = {name: value for text in flags.items("annotation") for name, value in read(text).items()}
     if flags.items("tag"):
         own["name"] = ",".join(flags.items("tag"))
@@ -83,34 +84,35 @@ def solve_request(
     ]
     return SolveRequest(
         Frontend=FRONTEND,
-        FrontendAttrs={**_attributes(context, flags), **_contexts(flags, sources)},
-        Exporters=[] if question_of(flags) else exporters,
+        FrontendAttrs={**_list_attributes(context, flags), **_list_contexts(flags, sources)},
+        Exporters=[] if find_call(flags) else exporters,
         Cache=CacheOptions(
-            Exports=_cache(flags, "cache-to", sources), Imports=_cache(flags, "cache-from", sources)
+            Exports=_list_caches(flags, "cache-to", sources),
+            Imports=_list_caches(flags, "cache-from", sources),
         ),
         Entitlements=flags.items("allow"),
-        Internal=question_of(flags) is not None,  # no build: nothing for the history
+        Internal=find_call(flags) is not None,  # no build: nothing for the history
     )
 
 
-def _attributes(context: Context, flags: Flags) -> dict[str, str]:
+def _list_attributes(context: Context, flags: Flags) -> dict[str, str]:
     platform = flags.text("platform") or context.environment.get("DOCKER_DEFAULT_PLATFORM", "")
-    network, question = flags.text("network"), question_of(flags)
+    network, question = flags.text("network"), find_call(flags)
     found = {
         "target": flags.text("target"),
         "platform": platform.lower(),
         "force-network-mode": "" if network == "default" else network,
-        "add-hosts": ",".join(_host(entry) for entry in flags.items("add-host")),
+        "add-hosts": ",".join(_convert_host(entry) for entry in flags.items("add-host")),
         "cgroup-parent": flags.text("cgroup-parent"),
         "shm-size": str(flags.number("shm-size") or ""),
-        "ulimit": ",".join(map(_limit, flags.objects("ulimit"))),
+        "ulimit": ",".join(map(_format_limit, flags.objects("ulimit"))),
         "image-resolve-mode": "pull" if flags.on("pull") else "",
         "squash": "true" if flags.on("squash") else "",
         "requestid": question.request if question else "",
-        **list_wanted(flags),
+        **list_attestations(flags),
         **list_limits(flags),
         **{f"label:{name}": value for name, value in flags.mapping("label").items()},
-        **{f"build-arg:{name}": value for name, value in _arguments(context, flags).items()},
+        **{f"build-arg:{name}": value for name, value in _list_arguments(context, flags).items()},
     }
     kept = {name: value for name, value in found.items() if value or ":" in name}
     if flags.on("no-cache"):
@@ -120,8 +122,8 @@ def _attributes(context: Context, flags: Flags) -> dict[str, str]:
     return kept
 
 
-def _arguments(context: Context, flags: Flags) -> dict[str, str]:
-    """Values of --build-arg; a bare NAME takes ours, or isn't given."""
+def _list_arguments(context: Context, flags: Flags) -> dict[str, str]:
+    """Return the build arguments; a bare NAME takes its value from the environment, if set."""
     found: dict[str, str] = {}
     for item in flags.items("build-arg"):
         name, equals, value = item.partition("=")
@@ -136,19 +138,19 @@ def _arguments(context: Context, flags: Flags) -> dict[str, str]:
     return found
 
 
-def _limit(found: object) -> str:
+def _format_limit(found: object) -> str:
     assert isinstance(found, dict)  # of checks.ulimit
     return f"{found['Name']}={found['Soft']}:{found['Hard']}"
 
 
-def _host(entry: str) -> str:
-    """`name:address` or `name=address`, to BuildKit's `name=address`."""
+def _convert_host(entry: str) -> str:
+    """Convert `name:address` or `name=address` to BuildKit's `name=address`."""
     cut = min((at for at in (entry.find(":"), entry.find("=")) if at >= 0), default=len(entry))
     return f"{entry[:cut]}={entry[cut + 1 :]}"
 
 
-def _contexts(flags: Flags, sources: Sources) -> dict[str, str]:
-    """--build-context NAME=directory | docker-image://... | URL; directories are offered too."""
+def _list_contexts(flags: Flags, sources: LocalSources) -> dict[str, str]:
+    """Return the attributes of all contexts; add those that are directories to `sources`."""
     found = dict(sources.attributes)
     for name, value in flags.mapping("build-context").items():
         if "://" in value or value.startswith("git@"):
@@ -161,11 +163,11 @@ def _contexts(flags: Flags, sources: Sources) -> dict[str, str]:
     return found
 
 
-def _cache(flags: Flags, flag: str, sources: Sources) -> list[CacheEntry]:
+def _list_caches(flags: Flags, flag: str, sources: LocalSources) -> list[CacheEntry]:
     """Return the entries of --cache-to or --cache-from; add their directories to `sources`."""
     found = []
     for text in flags.items(flag):
-        kind, attributes = fields.checked(flag, fields.cache_entry)(text)
+        kind, attributes = fields.guard_flag(flag, fields.parse_cache_entry)(text)
         key = "dest" if flag == "cache-to" else "src"
         if kind == "local" and (path := attributes.get(key)):
             attributes[key] = quote(os.fsencode(path))  # the name travels in a header

@@ -16,10 +16,10 @@ from base64 import b64decode
 from contextlib import ExitStack
 
 from sampan.cli.building import endings, fields
-from sampan.cli.building.agents import lent
-from sampan.cli.building.calls import question_of, show_answer
+from sampan.cli.building.agents import lend_agents
+from sampan.cli.building.calls import find_call, show_answer
 from sampan.cli.building.places import NODE, remember
-from sampan.cli.building.request import outputs_of, places_of, solve_request
+from sampan.cli.building.request import list_outputs, list_targets, make_request
 from sampan.cli.building.sources import prepare
 from sampan.cli.building.trace import Trace
 from sampan.cli.command import Exit
@@ -36,13 +36,13 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from typing import Protocol, TextIO
 
-    from sampan.cli.building.trace import Line
+    from sampan.cli.building.trace import LogLine
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
     from sampan.wire.buildkit.control import SolveRequest, StatusResponse
 
     class Display(Protocol):
-        def update(self, update: StatusResponse, lines: list[tuple[str, Line]]) -> None: ...
+        def update(self, update: StatusResponse, lines: list[tuple[str, LogLine]]) -> None: ...
         def tick(self) -> None: ...
         def finish(self) -> None: ...
 
@@ -51,8 +51,8 @@ MODES = ("auto", "plain", "tty", "rawjson", "quiet")
 HUB_HOSTS = frozenset({"registry-1.docker.io", "docker.io", "index.docker.io"})
 
 
-class Silent:
-    def update(self, update: StatusResponse, lines: list[tuple[str, Line]]) -> None:
+class SilentDisplay:
+    def update(self, update: StatusResponse, lines: list[tuple[str, LogLine]]) -> None:
         return
 
     def tick(self) -> None:
@@ -63,7 +63,7 @@ class Silent:
 
 
 def mode_of(context: Context, flags: Flags) -> str:
-    """Raises Exit."""
+    """Return the kind of display, from the flags, the environment and the terminal. Raises Exit."""
     if flags.on("quiet"):
         return "quiet"
     mode = flags.text("progress")
@@ -79,48 +79,53 @@ def mode_of(context: Context, flags: Flags) -> str:
 def make_display(mode: str, trace: Trace, out: TextIO, environment: Mapping[str, str]) -> Display:
     match mode:
         case "plain":
-            from sampan.cli.building.plain import Plain
+            from sampan.cli.building.plain import PlainDisplay
 
-            return Plain(trace, out)
+            return PlainDisplay(trace, out)
         case "tty":
-            from sampan.cli.building.live import Live
+            from sampan.cli.building.live import LiveDisplay
 
-            return Live(trace, out, colours="NO_COLOR" not in environment)
+            return LiveDisplay(trace, out, colours="NO_COLOR" not in environment)
         case "rawjson":
             from sampan.cli.building.rawjson import RawJson
 
             return RawJson(out)
         case _:
-            return Silent()
+            return SilentDisplay()
 
 
 def run(context: Context, flags: Flags, source: str) -> int:
+    """Build the context `source`, write the results, and return the exit status."""
     mode = mode_of(context, flags)
     trace, reference = Trace(), make_reference()
     display = make_display(mode, trace, sys.stderr, context.environment)
     _remove(flags.text("iidfile"))
     with ExitStack() as stack:
         sources = prepare(source, flags.text("file"), stack)
-        wanted = outputs_of(flags)
-        request = solve_request(context, flags, sources, wanted)
-        agent = fields.checked("ssh", lambda text: fields.agent(text, context.environment))
-        secret = fields.checked("secret", lambda text: fields.secret(text, context.environment))
+        wanted = list_outputs(flags)
+        request = make_request(context, flags, sources, wanted)
+        agent = fields.guard_flag("ssh", lambda text: fields.parse_agent(text, context.environment))
+        secret = fields.guard_flag(
+            "secret", lambda text: fields.parse_secret(text, context.environment)
+        )
         offer = Offer(
             directories=sources.directories,
             caches=sources.caches,
-            outputs=places_of(wanted),
+            outputs=list_targets(wanted),
             secrets=dict(secret(text) for text in flags.items("secret")),
-            agents=stack.enter_context(lent(dict(agent(text) for text in flags.items("ssh")))),
-            credentials=lambda host: credentials_of(context, host),
+            agents=stack.enter_context(
+                lend_agents(dict(agent(text) for text in flags.items("ssh")))
+            ),
+            credentials=lambda host: find_credentials(context, host),
             uploads=sources.uploads,
         )
         if not request.Internal:
             remember(context, reference, source, flags.text("file"))
-        answer = _solved(context, replace(request, Ref=reference), offer, trace, display)
-    if question := question_of(flags):
+        answer = _solve_and_show(context, replace(request, Ref=reference), offer, trace, display)
+    if question := find_call(flags):
         return show_answer(question, answer)
     _write_indexes(request, offer, answer)
-    _tell(flags, mode, trace)
+    _print_endings(flags, mode, trace)
     _write_results(context, flags, mode, {**answer, "buildx.build.ref": f"{NODE}/{reference}"})
     return 0
 
@@ -137,17 +142,19 @@ def _write_indexes(request: SolveRequest, offer: Offer, answer: Mapping[str, str
             write_cache_index(offer.caches[name], cache.Attrs.get("tag", "latest"), manifest)
 
 
-def credentials_of(context: Context, host: str) -> tuple[str, str]:
-    """(user, secret); a token has no user."""
+def find_credentials(context: Context, host: str) -> tuple[str, str]:
+    """Return user and secret for a registry; an identity token has no user."""
     auth = auth_of(context.config, INDEX_KEY if host in HUB_HOSTS else host)
     if auth.get("identitytoken"):
         return "", auth["identitytoken"]
     return auth.get("username", ""), auth.get("password", "")
 
 
-def _solved(
+def _solve_and_show(
     context: Context, request: SolveRequest, offer: Offer, trace: Trace, display: Display
 ) -> Mapping[str, str]:
+    """Run the build with its display, and return the answers. Raises Exit if it fails."""
+
     def on_status(update: StatusResponse) -> None:
         display.update(update, trace.add(update))
 
@@ -165,11 +172,12 @@ def _solved(
     return answer
 
 
-def _tell(flags: Flags, mode: str, trace: Trace) -> None:
+def _print_endings(flags: Flags, mode: str, trace: Trace) -> None:
+    """Print the warnings, and with --explain the reasons for cache misses."""
     if mode in {"plain", "tty"}:
-        sys.stderr.write(endings.warnings(trace.warnings))
+        sys.stderr.write(endings.render_warnings(trace.warnings))
     if flags.on("explain") and mode != "rawjson":
-        sys.stderr.write(endings.explanations(trace))
+        sys.stderr.write(endings.render_explanations(trace))
 
 
 def _write_results(context: Context, flags: Flags, mode: str, answer: Mapping[str, str]) -> None:
@@ -188,7 +196,7 @@ def _write_results(context: Context, flags: Flags, mode: str, answer: Mapping[st
 
 
 def _read_answer(value: str) -> object:
-    """Engines send documents as base64."""
+    """Decode a value that is a JSON object in base64; return others as they are."""
     try:
         found = json.loads(b64decode(value, validate=True))
     except ValueError:

@@ -1,4 +1,4 @@
-"""Where a build's files come from: a directory, a URL, or standard input.
+"""The sources of a build's files: a directory, a URL, or standard input.
 
 .            the directories `context` and `dockerfile` of the session
 URL          the engine fetches it
@@ -28,8 +28,8 @@ PEEK = 512
 UPLOAD_URL = "http://buildkit-session/"
 
 
-class Sources:
-    """What the session offers and what the request says of it."""
+class LocalSources:
+    """The directories and uploads that the session offers, and the attributes that name them."""
 
     def __init__(self) -> None:
         self.attributes: dict[str, str] = {}
@@ -38,28 +38,28 @@ class Sources:
         self.uploads: dict[str, Callable[[], Iterable[bytes]]] = {}
 
 
-def prepare(source: str, dockerfile: str, stack: ExitStack) -> Sources:
-    """Temporary directories go away with `stack`. Raises Exit."""
-    found = Sources()
+def prepare(source: str, dockerfile: str, stack: ExitStack) -> LocalSources:
+    """Find the context and the Dockerfile; `stack` removes temporary directories. Raises Exit."""
+    found = LocalSources()
     if source == "-":
-        _from_stdin(dockerfile, found, stack)
+        _add_stdin(dockerfile, found, stack)
     elif source.startswith(REMOTE) or source.endswith(".git"):
         found.attributes = {"context": source, "filename": dockerfile or DEFAULT_NAME}
         if dockerfile == "-":
-            _lone(sys.stdin.buffer.read(), found, stack)
+            _offer_dockerfile(sys.stdin.buffer.read(), found, stack)
             found.attributes["dockerfilekey"] = "dockerfile"  # this one, whatever the URL has
     else:
-        _from_directory(source, dockerfile, found, stack)
+        _add_directory(source, dockerfile, found, stack)
     return found
 
 
-def _from_directory(source: str, dockerfile: str, found: Sources, stack: ExitStack) -> None:
+def _add_directory(source: str, dockerfile: str, found: LocalSources, stack: ExitStack) -> None:
     if not os.path.isdir(source):
         kind = "not a directory" if os.path.exists(source) else "not found"
         raise Exit(1, f'ERROR: unable to prepare context: path "{source}" {kind}')
     found.directories["context"] = source
     if dockerfile == "-":
-        _lone(sys.stdin.buffer.read(), found, stack)
+        _offer_dockerfile(sys.stdin.buffer.read(), found, stack)
         return
     path = dockerfile or os.path.join(source, DEFAULT_NAME)
     lower = os.path.join(source, DEFAULT_NAME.lower())
@@ -73,7 +73,7 @@ def _from_directory(source: str, dockerfile: str, found: Sources, stack: ExitSta
     found.attributes["filename"] = os.path.basename(path)
 
 
-def _from_stdin(dockerfile: str, found: Sources, stack: ExitStack) -> None:
+def _add_stdin(dockerfile: str, found: LocalSources, stack: ExitStack) -> None:
     if dockerfile == "-":
         raise Exit(
             1, "ERROR: invalid argument: can't use stdin for both build context and dockerfile"
@@ -84,7 +84,7 @@ def _from_stdin(dockerfile: str, found: Sources, stack: ExitStack) -> None:
         raise Exit(1, "ERROR: unable to prepare context: build context from stdin is empty")
     if first.startswith(ARCHIVES) or first[TAR_MAGIC] == b"ustar":
         name = os.urandom(12).hex()
-        found.uploads[name] = lambda: _prefixed(first, pieces(stdin))
+        found.uploads[name] = lambda: _prepend(first, pieces(stdin))
         found.attributes = {
             "context": f"{UPLOAD_URL}{name}",
             "filename": dockerfile or DEFAULT_NAME,
@@ -96,10 +96,11 @@ def _from_stdin(dockerfile: str, found: Sources, stack: ExitStack) -> None:
         )
     empty = stack.enter_context(tempfile.TemporaryDirectory(prefix="sampan-context-"))
     found.directories["context"] = empty
-    _lone(first + stdin.read(), found, stack)
+    _offer_dockerfile(first + stdin.read(), found, stack)
 
 
-def _lone(data: bytes, found: Sources, stack: ExitStack) -> None:
+def _offer_dockerfile(data: bytes, found: LocalSources, stack: ExitStack) -> None:
+    """Offer `data` as the Dockerfile, in a temporary directory of its own."""
     folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="sampan-dockerfile-"))
     with open(f"{folder}/{DEFAULT_NAME}", "wb") as file:
         file.write(data)
@@ -107,6 +108,6 @@ def _lone(data: bytes, found: Sources, stack: ExitStack) -> None:
     found.attributes["filename"] = DEFAULT_NAME
 
 
-def _prefixed(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
+def _prepend(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
     yield first
     yield from rest

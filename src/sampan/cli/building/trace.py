@@ -1,4 +1,4 @@
-"""What is known of a running build: its steps in the order in which they began.
+"""The state of a running build: its steps in the order in which they began.
 
 `Trace.add` takes the engine's updates and says which steps they are about; displays keep nothing of
 their own but what they have drawn.
@@ -25,8 +25,8 @@ CANCELED = "context canceled"
 _UNITS = ("kB", "MB", "GB", "TB")
 
 
-def size_shown(size_bytes: float) -> str:
-    """Two digits after the point: "95B", "1.20kB"."""
+def format_size(size_bytes: float) -> str:
+    """Format a size with two digits after the point: "95B", "1.20kB"."""
     power = 0
     while size_bytes >= 1000 and power < len(_UNITS):
         size_bytes /= 1000
@@ -34,11 +34,11 @@ def size_shown(size_bytes: float) -> str:
     return f"{size_bytes:.2f}{_UNITS[power - 1]}" if power else f"{size_bytes:.0f}B"
 
 
-def seconds(time: Timestamp | None) -> float:
+def to_seconds(time: Timestamp | None) -> float:
     return 0.0 if time is None else time.seconds + time.nanos / 1e9
 
 
-class Line:
+class LogLine:
     """A line of output: seconds since the step began, and the text."""
 
     __slots__ = ("after_s", "text")
@@ -48,7 +48,7 @@ class Line:
         self.text = text
 
 
-class Step:
+class TracedStep:
     """One vertex. `lines` are its last ones; `reason` says why it isn't cached."""
 
     def __init__(self, number: int, record: VertexRecord) -> None:
@@ -59,7 +59,7 @@ class Step:
         self.cached = False
         self.error = ""
         self.reason = ""
-        self.lines: list[Line] = []
+        self.lines: list[LogLine] = []
         self.statuses: dict[str, VertexStatus] = {}
         self._rest: dict[int, bytes] = {}
 
@@ -75,43 +75,44 @@ class Step:
         return max(0.0, (self.completed_s or now_s) - self.started_s)
 
     def take(self, record: VertexRecord) -> None:
-        self.started_s = seconds(record.started) or self.started_s
-        self.completed_s = seconds(record.completed) or self.completed_s
+        self.started_s = to_seconds(record.started) or self.started_s
+        self.completed_s = to_seconds(record.completed) or self.completed_s
         self.cached = record.cached or self.cached
         self.error = record.error or self.error
 
-    def log(self, log: VertexLog) -> list[Line]:
-        """The lines that are whole now; output that stops within a line waits for its end."""
+    def log(self, log: VertexLog) -> list[LogLine]:
+        """Add output, and return the lines that are now complete."""
         if log.stream == EXPLANATION:
             self.reason = log.msg.decode("utf-8", "replace").strip()
         data = self._rest.pop(log.stream, b"") + log.msg
         *whole, rest = data.split(b"\n")
         if rest:
             self._rest[log.stream] = rest
-        return self._keep(whole, seconds(log.timestamp) - self.started_s)
+        return self._keep(whole, to_seconds(log.timestamp) - self.started_s)
 
-    def flush(self) -> list[Line]:
-        """What never got its end of line."""
+    def flush(self) -> list[LogLine]:
+        """Return the last line of each stream that didn't end with a line break."""
         rest, self._rest = list(self._rest.values()), {}
         return self._keep(rest, self.took_s(self.completed_s))
 
-    def _keep(self, texts: list[bytes], after_s: float) -> list[Line]:
+    def _keep(self, texts: list[bytes], after_s: float) -> list[LogLine]:
         lines = [
-            Line(max(0.0, after_s), text.rstrip(b"\r").decode("utf-8", "replace")) for text in texts
+            LogLine(max(0.0, after_s), text.rstrip(b"\r").decode("utf-8", "replace"))
+            for text in texts
         ]
         self.lines += lines
         del self.lines[:-KEPT_LINES]
         return lines
 
 
-def status_text(status: VertexStatus) -> str:
-    """ "transferring context: 1.20kB / 3.00MB 0.5s done" """
+def format_status(status: VertexStatus) -> str:
+    """Format a status line: "transferring context: 1.20kB / 3.00MB 0.5s done"."""
     text = status.ID
     if status.total:
-        text += f" {size_shown(status.current)} / {size_shown(status.total)}"
+        text += f" {format_size(status.current)} / {format_size(status.total)}"
     elif status.current:
-        text += f" {size_shown(status.current)}"
-    took = seconds(status.completed or status.timestamp) - seconds(status.started)
+        text += f" {format_size(status.current)}"
+    took = to_seconds(status.completed or status.timestamp) - to_seconds(status.started)
     if status.started is not None and took > 0.01:
         text += f" {took:.1f}s"
     return f"{text} done" if status.completed is not None else text
@@ -119,16 +120,16 @@ def status_text(status: VertexStatus) -> str:
 
 class Trace:
     def __init__(self) -> None:
-        self.steps: dict[str, Step] = {}
+        self.steps: dict[str, TracedStep] = {}
         self.warnings: list[VertexWarning] = []
 
-    def add(self, update: StatusResponse) -> list[tuple[str, Line]]:
-        """The new lines, each with the digest of its step."""
-        new: list[tuple[str, Line]] = []
+    def add(self, update: StatusResponse) -> list[tuple[str, LogLine]]:
+        """Apply an update; return the new lines of output, each with its step's digest."""
+        new: list[tuple[str, LogLine]] = []
         for record in update.vertexes:
             step = self.steps.get(record.digest)
             if step is None:
-                step = self.steps[record.digest] = Step(len(self.steps) + 1, record)
+                step = self.steps[record.digest] = TracedStep(len(self.steps) + 1, record)
             step.take(record)
             if step.ended:
                 new += [(record.digest, line) for line in step.flush()]
@@ -141,10 +142,11 @@ class Trace:
         self.warnings += update.warnings
         return new
 
-    def failed(self) -> Step | None:
-        """The step that the build failed of."""
+    def failed(self) -> TracedStep | None:
+        """Return the step that made the build fail, or None."""
         found = [one for one in self.steps.values() if one.error and not one.canceled]
         return found[-1] if found else None
 
-    def explained(self) -> list[Step]:
+    def explained(self) -> list[TracedStep]:
+        """Return the steps that have a reason why they weren't cached."""
         return [step for step in self.steps.values() if step.reason]

@@ -19,7 +19,7 @@ Answer = TypeVar("Answer", bound=Message)
 
 
 def ask(client: Client, method: str, request: Message, kind: type[Answer]) -> list[Answer]:
-    """All answers. Raises CallFailed with the engine's words, and what connecting raises."""
+    """Call a method and return all answers. Raises CallFailed, and failures to connect."""
     found: list[Answer] = []
     ask_for_each(client, method, request, kind, found.append)
     return found
@@ -32,7 +32,7 @@ def ask_for_each(
     kind: type[Answer],
     take: Callable[[Answer], object],
 ) -> None:
-    """As `ask`, each answer as it comes."""
+    """Call a method, and pass each answer to `take` as it comes. Raises as `ask`."""
     hijacked = open_upgraded(client, "/grpc", {})
     with closing(hijacked.stream):
         asyncio.run(_converse(hijacked, method, request, kind, take))

@@ -25,7 +25,7 @@ _READ_BYTES = 256 << 10
 
 
 class BridgedTransport(asyncio.Transport):
-    """Starts with `start`; ends itself when either side does."""
+    """Runs from `start` until either side closes."""
 
     def __init__(self, stream: Stream, protocol: asyncio.Protocol) -> None:
         super().__init__()
@@ -58,7 +58,7 @@ class BridgedTransport(asyncio.Transport):
         return self._closing
 
     def close(self) -> None:
-        """What was written still goes out."""
+        """Close the transport, after everything written has been sent."""
         if not self._closing:
             self._closing = True
             self._outgoing.put(None)
@@ -81,7 +81,7 @@ class BridgedTransport(asyncio.Transport):
         self._stream.abort()
 
     def _call(self, function: Any, *arguments: object) -> None:
-        """On the loop, unless that has ended before the thread."""
+        """Call a function on the event loop, unless the loop has ended."""
         try:
             self._loop.call_soon_threadsafe(function, *arguments)
         except RuntimeError:

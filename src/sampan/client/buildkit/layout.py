@@ -63,7 +63,7 @@ class LayoutStores:
                 await stream.send(protobuf.encode(ReadContentResponse(data=data)))
 
     async def take(self, stream: Stream) -> None:
-        """One blob: the service Content/Write."""
+        """Receive one blob from the engine, and check its digest: Content/Write."""
         request = protobuf.decode(WriteContentRequest, await stream.receive() or b"")
         digest = parse_digest(request.expected)
         target = self._locate(stream, digest)
@@ -99,7 +99,7 @@ def write_index(path: str, answer: Mapping[str, str]) -> None:
     """Enter the built image in the layout's index, under its names or else as `latest`."""
     top = msgspec.json.decode(b64decode(answer["containerimage.descriptor"]), type=Descriptor)
     names = [name for name in answer.get("image.name", "").split(",") if name]
-    told = [_annotations_for(name) for name in names] or [{REF_ANNOTATION: "latest"}]
+    told = [_make_annotations(name) for name in names] or [{REF_ANNOTATION: "latest"}]
     _enter(Path(path), top, told)
 
 
@@ -116,13 +116,13 @@ def find_cache(path: str, tag: str) -> str:
         entries = _read(Path(path))
     except (OSError, SampanError):
         return ""
-    digests = {_names_of(entry).get(REF_ANNOTATION): entry.digest for entry in entries}
+    digests = {_select_names(entry).get(REF_ANNOTATION): entry.digest for entry in entries}
     return digests.get(tag) or digests.get(None, "")
 
 
 def _enter(root: Path, top: Descriptor, names: list[dict[str, str]]) -> None:
     """Write the index anew: the names move to `top`, other entries stay."""
-    others = [entry for entry in _read(root) if _names_of(entry) not in names]
+    others = [entry for entry in _read(root) if _select_names(entry) not in names]
     entries = [
         msgspec.structs.replace(top, annotations={**(top.annotations or {}), **one})
         for one in names
@@ -140,11 +140,11 @@ def _read(root: Path) -> tuple[Descriptor, ...]:
     return found.manifests if isinstance(found, Index) else ()
 
 
-def _annotations_for(name: str) -> dict[str, str]:
+def _make_annotations(name: str) -> dict[str, str]:
     tag = parse_reference(name).with_default_tag().tag or ""
     return {NAME_ANNOTATION: name, REF_ANNOTATION: tag}
 
 
-def _names_of(entry: Descriptor) -> dict[str, str]:
+def _select_names(entry: Descriptor) -> dict[str, str]:
     told = entry.annotations or {}
     return {name: told[name] for name in (NAME_ANNOTATION, REF_ANNOTATION) if name in told}

@@ -10,7 +10,7 @@ import posixpath
 import re
 from collections.abc import Iterator, Sequence
 
-from sampan.builder.dockerfile.glob import matcher
+from sampan.builder.dockerfile.glob import make_matcher
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.lib.fileentry import entry_of, kind_of
 from sampan.lib.tarstream import Entry, Kind
@@ -21,7 +21,7 @@ _MAGIC = re.compile(r"[*?\[\\]")
 
 
 class LocalTree:
-    """One transfer's view of `root`."""
+    """The files below `root` that one transfer asks for."""
 
     def __init__(self, root: str, *, without: Sequence[str] = (), only: Sequence[str] = ()) -> None:
         self._root = os.path.realpath(root)
@@ -31,7 +31,8 @@ class LocalTree:
         self._seen: dict[tuple[int, int], str] = {}
 
     def entries(self) -> Iterator[Entry]:
-        yield from self._below("", [])
+        """Yield the wanted entries, sorted, each directory before its contents."""
+        yield from self._walk_below("", [])
 
     def content(self, entry: Entry) -> Iterator[bytes]:
         path = os.path.join(self._root, entry.name)
@@ -41,8 +42,8 @@ class LocalTree:
 
     # --- walking ----------------------------------------------------------------------------
 
-    def _below(self, folder: str, unsent: list[Entry]) -> Iterator[Entry]:
-        """`unsent` are the directories on the way that only go along with something in them."""
+    def _walk_below(self, folder: str, unsent: list[Entry]) -> Iterator[Entry]:
+        """Yield the wanted entries of a folder; the directories `unsent` only come with one."""
         try:
             with os.scandir(os.path.join(self._root, folder)) as found:
                 children = sorted(found, key=lambda one: one.name)
@@ -50,10 +51,10 @@ class LocalTree:
             return
         for child in children:
             path = f"{folder}/{child.name}" if folder else child.name
-            inside, leads = self._place(path)
+            inside, leads = self._classify(path)
             if not (inside or leads):
                 continue
-            entry = self._entry(child, path)
+            entry = self._make_entry(child, path)
             if entry is None:
                 continue
             kept = inside and not self._rules.excluded(path)
@@ -63,19 +64,19 @@ class LocalTree:
                 yield entry
             if entry.kind is Kind.DIRECTORY and (kept or leads or self._returns):
                 waiting = unsent if kept else [*unsent, entry]
-                for below in self._below(path, waiting):
+                for below in self._walk_below(path, waiting):
                     unsent.clear()
                     yield below
 
-    def _place(self, path: str) -> tuple[bool, bool]:
-        """(it is wanted, it leads to something that is)"""
+    def _classify(self, path: str) -> tuple[bool, bool]:
+        """Return whether a path is wanted, and whether it leads to a wanted path."""
         if self._wanted is None or "" in self._wanted:
             return True, False
         if any(path == one or path.startswith(f"{one}/") for one in self._wanted):
             return True, False
         return False, any(one.startswith(f"{path}/") for one in self._wanted)
 
-    def _entry(self, child: os.DirEntry[str], path: str) -> Entry | None:
+    def _make_entry(self, child: os.DirEntry[str], path: str) -> Entry | None:
         try:
             found = child.stat(follow_symlinks=False)
             kind = kind_of(found)
@@ -93,9 +94,10 @@ class LocalTree:
     # --- wanted paths -----------------------------------------------------------------------
 
     def _follow(self, only: Sequence[str]) -> set[str]:
+        """Expand the patterns; return the matching paths with the targets of their links."""
         found: set[str] = set()
         for path in only:
-            self._walk("", _parts(path), found, _LINKS)
+            self._walk("", _split_path(path), found, _LINKS)
         return found
 
     def _walk(self, folder: str, rest: list[str], found: set[str], links: int) -> None:
@@ -109,7 +111,7 @@ class LocalTree:
         if not _MAGIC.search(first):
             self._step(folder, first, rest, found, links)
             return
-        matches = matcher(first)
+        matches = make_matcher(first)
         try:
             names = os.listdir(os.path.join(self._root, folder))
         except OSError:
@@ -128,10 +130,10 @@ class LocalTree:
         found.add(path)
         if links:
             base = "" if target.startswith("/") else folder
-            self._walk("", [*_parts(f"{base}/{target}"), *rest], found, links - 1)
+            self._walk("", [*_split_path(f"{base}/{target}"), *rest], found, links - 1)
 
 
-def _parts(path: str) -> list[str]:
-    """Beneath the root: `..` stops there."""
+def _split_path(path: str) -> list[str]:
+    """Split a path into names; `..` stops at the root."""
     cleaned = posixpath.normpath(f"/{path}").lstrip("/")
     return cleaned.split("/") if cleaned else []

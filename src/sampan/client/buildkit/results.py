@@ -1,4 +1,4 @@
-"""What a build hands back: files into a directory, or one stream of bytes into a file.
+"""Writes a build's result: files into a directory, or one stream of bytes into a file.
 
 Names come from an engine, which took them from an image: every one is opened step by step below
 the directory, and links are never followed. Files are the user's own, as other builders leave them.
@@ -19,8 +19,7 @@ _FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class DirectorySink:
-    """See rpc.filesync.Sink. What is there already stays, unless something has its name. `close`
-    gives directories their modes and times, which writing in them changes."""
+    """See rpc.filesync.Sink. Existing files stay, unless an entry has their name."""
 
     def __init__(self, path: str) -> None:
         os.makedirs(path, exist_ok=True)
@@ -35,6 +34,7 @@ class DirectorySink:
         return False
 
     def announce(self, entry: Entry, _said: bytes) -> int | None:
+        """Create an entry; for a regular file return the index under which its content comes."""
         index = self._count
         self._count += 1
         parts = strict_parts(entry.name)
@@ -48,13 +48,13 @@ class DirectorySink:
             os.close(folder)
 
     def data(self, index: int, chunk: bytes, /) -> None:
-        descriptor = self._file(index)
+        descriptor = self._open_file(index)
         rest = memoryview(chunk)
         while rest:
             rest = rest[os.write(descriptor, rest) :]
 
     def end(self, index: int) -> None:
-        descriptor = self._file(index)
+        descriptor = self._open_file(index)
         entry = self._files.pop(index)
         del self._open[index]
         try:
@@ -64,11 +64,11 @@ class DirectorySink:
             os.close(descriptor)
 
     def clear(self) -> None:
-        """Remove what wasn't announced."""
+        """Remove all files that weren't announced."""
         self._clear(os.dup(self._root), "")
 
     def _clear(self, folder: int, path: str) -> None:
-        """Takes the descriptor."""
+        """Remove the unannounced files below a folder, and close its descriptor."""
         try:
             for name in os.listdir(folder):
                 below = f"{path}{name}"
@@ -86,6 +86,7 @@ class DirectorySink:
             os.close(folder)
 
     def close(self) -> None:
+        """Close all files, and give the directories their modes and times."""
         for descriptor in self._open.values():
             os.close(descriptor)
         for entry in reversed(self._folders):
@@ -96,7 +97,7 @@ class DirectorySink:
                 os.close(folder)
         os.close(self._root)
 
-    def _file(self, index: int) -> int:
+    def _open_file(self, index: int) -> int:
         if index not in self._files:
             raise InvalidArgument(f"content of file {index} was not asked for")
         if index not in self._open:

@@ -1,4 +1,4 @@
-"""What a build may ask of its client, over POST /session: the engine calls, we answer.
+"""The services that a build's client offers over POST /session: the engine calls them.
 
     FileSync/DiffCopy   the directories of the build, by name
     FileSend/DiffCopy   results, by the number of their exporter
@@ -46,9 +46,10 @@ class NoSuchAgent(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True)
-class Output:
-    """Where an exporter's result goes: into a directory, into one file, or as an image into an OCI
-    layout. `clears`: what is in the directory besides goes away."""
+class ExportTarget:
+    """The place of an exporter's result: a directory, one file, or an OCI layout. `clears`: other
+    files in the directory are removed.
+    """
 
     path: str
     is_file: bool = False
@@ -58,11 +59,12 @@ class Output:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Offer:
-    """All that a build may ask for. `secrets` read their values when asked; `agents` are paths of
-    sockets; `credentials` gives (user, secret) for a registry's host."""
+    """Everything that a build may ask for. `secrets` read their values when asked; `agents` are
+    paths of sockets; `credentials` returns (user, secret) for a registry's host.
+    """
 
     directories: Mapping[str, str] = field(default_factory=dict)
-    outputs: Mapping[int, Output] = field(default_factory=dict)
+    outputs: Mapping[int, ExportTarget] = field(default_factory=dict)
     caches: Mapping[str, str] = field(default_factory=dict)  # directories, by `src` and `dest`
     secrets: Mapping[str, Callable[[], bytes]] = field(default_factory=dict)
     agents: Mapping[str, str] = field(default_factory=dict)
@@ -75,10 +77,11 @@ class SessionServices:
         self._offer = offer
 
     def methods(self) -> dict[str, Handler]:
+        """Return the handlers for the parts of the offer that aren't empty, by method."""
         found: dict[str, Handler] = {
-            wire.HEALTH: self._health,
+            wire.HEALTH: self._check_health,
             wire.FILES_IN: self._send_directory,
-            wire.CREDENTIALS: self._credentials,
+            wire.CREDENTIALS: self._give_credentials,
         }
         if self._offer.outputs:
             found[wire.FILES_OUT] = self._take_result
@@ -90,7 +93,7 @@ class SessionServices:
             stores = LayoutStores(paths)
             found |= {content.READ: stores.give, content.WRITE: stores.take}
         if self._offer.secrets:
-            found[wire.SECRET] = self._secret
+            found[wire.SECRET] = self._give_secret
         if self._offer.agents:
             found[wire.CHECK_AGENT] = self._check_agent
             found[wire.FORWARD_AGENT] = self._forward_agent
@@ -98,16 +101,16 @@ class SessionServices:
             found[wire.UPLOAD] = self._upload
         return found
 
-    async def _health(self, stream: Stream) -> None:
+    async def _check_health(self, stream: Stream) -> None:
         await stream.receive()
         await _answer(stream, HealthReply(SERVING))
 
-    async def _credentials(self, stream: Stream) -> None:
+    async def _give_credentials(self, stream: Stream) -> None:
         request = decode(wire.CredentialsRequest, await stream.receive() or b"")
         user, secret = await asyncio.to_thread(self._offer.credentials, request.Host)
         await _answer(stream, wire.CredentialsReply(user, secret))
 
-    async def _secret(self, stream: Stream) -> None:
+    async def _give_secret(self, stream: Stream) -> None:
         request = decode(wire.SecretRequest, await stream.receive() or b"")
         read = self._offer.secrets.get(request.ID)
         if read is None:
@@ -121,10 +124,10 @@ class SessionServices:
             raise NotFound(f"no access allowed to dir {name!r}")
         tree = LocalTree(
             path,
-            without=_values(stream, wire.EXCLUDE_HEADER),
-            only=_values(stream, wire.FOLLOW_HEADER),
+            without=_list_values(stream, wire.EXCLUDE_HEADER),
+            only=_list_values(stream, wire.FOLLOW_HEADER),
         )
-        await Sender(stream, tree.entries(), tree.content, _piece).run()
+        await Sender(stream, tree.entries(), tree.content, _read_piece).run()
 
     async def _take_result(self, stream: Stream) -> None:
         output = self._offer.outputs.get(int(stream.headers.get(wire.EXPORTER_HEADER, "0")))
@@ -152,13 +155,13 @@ class SessionServices:
 
     async def _check_agent(self, stream: Stream) -> None:
         request = decode(wire.CheckAgentRequest, await stream.receive() or b"")
-        self._agent(request.ID)
+        self._get_agent(request.ID)
         await stream.send(b"")
 
     async def _forward_agent(self, stream: Stream) -> None:
-        path = self._agent(stream.headers.get(wire.SSH_ID_HEADER, ""))
-        async with _connected(path) as (reader, writer):
-            asking = asyncio.ensure_future(_downwards(stream, writer))
+        path = self._get_agent(stream.headers.get(wire.SSH_ID_HEADER, ""))
+        async with _connect(path) as (reader, writer):
+            asking = asyncio.ensure_future(_pass_to_agent(stream, writer))
             try:
                 while data := await reader.read(_AGENT_BYTES):
                     await stream.send(encode(BytesMessage(data)))
@@ -166,7 +169,7 @@ class SessionServices:
                 asking.cancel()
                 await asyncio.wait([asking])
 
-    def _agent(self, name: str) -> str:
+    def _get_agent(self, name: str) -> str:
         path = self._offer.agents.get(name or "default")
         if path is None:
             raise NoSuchAgent(name)
@@ -177,7 +180,7 @@ async def _answer(stream: Stream, message: Message) -> None:
     await stream.send(encode(message))
 
 
-async def _piece(pieces: Iterator[bytes]) -> bytes:
+async def _read_piece(pieces: Iterator[bytes]) -> bytes:
     return next(pieces, b"")
 
 
@@ -192,7 +195,7 @@ async def _receive_file(stream: Stream, path: str) -> None:
 
 
 @asynccontextmanager
-async def _connected(
+async def _connect(
     path: str,
 ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
     reader, writer = await asyncio.open_unix_connection(path)
@@ -204,7 +207,7 @@ async def _connected(
             await writer.wait_closed()
 
 
-async def _downwards(stream: Stream, writer: asyncio.StreamWriter) -> None:
+async def _pass_to_agent(stream: Stream, writer: asyncio.StreamWriter) -> None:
     with suppress(OSError):
         while (message := await stream.receive()) is not None:
             writer.write(decode(BytesMessage, message).data)
@@ -212,7 +215,7 @@ async def _downwards(stream: Stream, writer: asyncio.StreamWriter) -> None:
         writer.write_eof()
 
 
-def _values(stream: Stream, name: str) -> list[str]:
+def _list_values(stream: Stream, name: str) -> list[str]:
     values = stream.values(name)
     if stream.headers.get(f"{name}-encoded"):
         return [unquote_plus(value) for value in values]

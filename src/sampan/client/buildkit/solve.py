@@ -1,4 +1,4 @@
-"""One build: a session that serves, Control.Solve that waits, Control.Status that tells.
+"""Runs one build: serves a session, waits for Control.Solve, and follows Control.Status.
 
     POST /session   h2c   the engine calls session.SessionServices
     POST /grpc      h2c   Solve and Status, at the same time
@@ -36,18 +36,20 @@ TICK_S = 0.1
 
 
 def make_reference() -> str:
-    """A name for a build."""
+    """Return a random name for a build."""
     return random_id()[:25]
 
 
 def solve(
     client: Client, request: SolveRequest, offer: Offer, *, on_status: OnStatus, tick: Tick
 ) -> Mapping[str, str]:
-    """The exporters' answers. Raises CallFailed with the engine's words, SessionLost, and what
-    connecting raises. `tick` is called ten times a second."""
+    """Run a build, and return the exporters' answers. `tick` is called ten times a second.
+
+    Raises CallFailed with the engine's words, SessionLost, and failures to connect.
+    """
     services = SessionServices(offer).methods()
     session = random_id()
-    serving = open_upgraded(client, "/session", _session_headers(session, services, offer))
+    serving = open_upgraded(client, "/session", _make_headers(session, services, offer))
     try:
         calling = open_upgraded(client, "/grpc", {})
     except BaseException:
@@ -60,19 +62,19 @@ def solve(
         )
 
 
-def _session_headers(
+def _make_headers(
     session: str, services: Mapping[str, Handler], offer: Offer
 ) -> dict[str, str | list[str]]:
     return {
         "X-Docker-Expose-Session-Uuid": session,
         "X-Docker-Expose-Session-Name": "",
-        "X-Docker-Expose-Session-Sharedkey": _shared_key(offer),
+        "X-Docker-Expose-Session-Sharedkey": _make_shared_key(offer),
         "X-Docker-Expose-Session-Grpc-Method": list(services),
     }
 
 
-def _shared_key(offer: Offer) -> str:
-    """By which the engine finds what it had of these directories the last time."""
+def _make_shared_key(offer: Offer) -> str:
+    """Return the key by which the engine finds its last copy of these directories."""
     paths = sorted(os.path.abspath(path) for path in offer.directories.values())
     return sha256("\0".join([os.uname().nodename, *paths]).encode()).hexdigest()
 
@@ -90,7 +92,7 @@ async def _solve(
         Switched(serving),
         calls_out=False,
         methods=services,
-        unexpected=_local_failure,
+        unexpected=_convert_failure,
     )
     control = GrpcConnection(Switched(calling), calls_out=True, methods={})
     running = [asyncio.ensure_future(one.run()) for one in (session, control)]
@@ -111,8 +113,8 @@ async def _solve(
         await asyncio.wait([ticking, watching, *running])
 
 
-def _local_failure(error: Exception, path: str) -> SampanError:
-    """What went wrong here while the engine was asking: files that can't be read or written."""
+def _convert_failure(error: Exception, path: str) -> SampanError:
+    """Convert a failure of this side, such as an unreadable file, to an error for the engine."""
     return Internal(str(error) or type(error).__name__)
 
 

@@ -1,1 +1,1 @@
-"""Builds as users ask for them: requests, sources, caches, networks of steps, BuildKit's face."""
+"""Builds as users ask for them: requests, sources, caches, networks of steps, BuildKit's API."""

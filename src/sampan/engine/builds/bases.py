@@ -18,18 +18,18 @@ from sampan.registry.keychain import Credentials, for_domain
 from sampan.store.images import Image, ImageStore
 
 
-class PullFailed(Unavailable):
-    """The registry's own words, from an object of its progress."""
+class BasePullFailed(Unavailable):
+    """A failed pull of a base image, in the registry's own words."""
 
 
 class CredentialSource(Protocol):
-    """What the build's client knows about registries."""
+    """The build's client as a source of registry credentials."""
 
     async def for_domain(self, domain: str) -> Credentials: ...
 
 
 class GivenCredentials:
-    """All of them came with the request."""
+    """Credentials that came with the request."""
 
     def __init__(self, keychain: Mapping[str, Credentials]) -> None:
         self._keychain = keychain
@@ -40,9 +40,9 @@ class GivenCredentials:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class StoredBases:
-    """See ops.source.BaseImages; one per build, because credentials are the client's.
+    """Finds or pulls base images, with the credentials of one build (ops.source.BaseImages).
 
-    `proven`: a pulled image gets nothing of what others left here (images/proving.py).
+    `proven`: a pulled image may not reuse layers that others brought here.
     """
 
     images: ImageStore
@@ -63,7 +63,9 @@ class StoredBases:
     async def _choose(
         self, reference: str, platform: Platform | None, emit: Emit, *, pull: bool
     ) -> str:
-        """What the client's policy takes for it. Raises SourceDenied."""
+        """Return the name of the image that the client's policy wants in its place. Raises
+        SourceDenied.
+        """
         if self.policy is None:
             return reference
 
@@ -84,14 +86,14 @@ class StoredBases:
     ) -> Image:
         if not pull:
             found = await self._find(reference, platform)
-            if found is not None and _fits(found, platform):
+            if found is not None and _is_for_platform(found, platform):
                 return found
         wanted = parse_reference(reference)
         await self._pull(wanted.with_default_tag(), platform, emit)
         return await self.workers.run(self._resolve, reference, platform)
 
     def _resolve(self, reference: str, platform: Platform | None) -> Image:
-        """For `platform` if it's here, else whatever the name means."""
+        """Return the image for `platform` if it is here, else the image that the name means."""
         with suppress(PlatformMismatch):
             return self.images.resolve(reference, platform)
         return self.images.resolve(reference)
@@ -110,13 +112,13 @@ class StoredBases:
         )
         async for message in stream:
             if "error" in message:
-                raise PullFailed(str(message["error"]))
+                raise BasePullFailed(str(message["error"]))
             emit(progress.Pulling(message))
             await emit.ready()
 
 
-def _fits(image: Image, platform: Platform | None) -> bool:
-    """Nothing asked for, or the image is for it; images that don't say are taken."""
+def _is_for_platform(image: Image, platform: Platform | None) -> bool:
+    """Return whether the image serves the platform; an image that names none does."""
     if platform is None or not image.spec.architecture:
         return True
     return serves(image.spec.platform, platform)

@@ -1,4 +1,4 @@
-"""Builds: the use case behind POST /build.
+"""POST /build, and the stores that builds of both protocols share.
 
 The body is read to its end before anything is answered, into the build's scratch directory
 
@@ -17,32 +17,32 @@ from pathlib import Path
 
 from sampan.builder.build import Builder
 from sampan.builder.build_spec import BuildSpec
-from sampan.builder.cache import BuildCache, Cache, CacheFrom
-from sampan.builder.cache_import import CacheWithImports, Source
+from sampan.builder.cache import BuildCache, CacheFrom, StepCache
+from sampan.builder.cache_import import CacheWithImports, ImportedCache
 from sampan.builder.cache_mounts import CacheMounts
-from sampan.builder.cache_space import CacheSpace, space_of
+from sampan.builder.cache_space import CacheSpace, get_cache_space
 from sampan.builder.context import (
     ContextFileMissing,
     ContextTree,
-    directory_context,
-    ignore_rules,
+    make_single_file,
     read_context,
-    single_dockerfile,
+    read_directory,
+    read_ignore_rules,
 )
 from sampan.builder.context_copies import ContextCopies
 from sampan.builder.directory import DirectoryTree
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.stages import Dockerfile, parse_dockerfile
 from sampan.builder.executor import StepExecutor
-from sampan.builder.lower.scope import unused_arguments
+from sampan.builder.lower.scope import list_unused_arguments
 from sampan.builder.ops.source import GivenContext
-from sampan.builder.results import State
+from sampan.builder.results import ImageState
 from sampan.builder.workspace import Workspaces
 from sampan.engine.builds.bases import CredentialSource, GivenCredentials, StoredBases
 from sampan.engine.builds.caches import INLINE, BuildCaches, CacheOption
-from sampan.engine.builds.messages import Messages, read_build
+from sampan.engine.builds.messages import ClassicProgress, read_build
 from sampan.engine.builds.remote import UrlDownloader
-from sampan.engine.builds.rendering import Message, stream
+from sampan.engine.builds.rendering import Message, make_stream_message
 from sampan.engine.builds.request import (
     DEFAULT_DOCKERFILE,
     KEEP_GIT_ARGUMENT,
@@ -80,7 +80,7 @@ class EmptyDockerfile(InvalidArgument):
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Builds:
-    """Facade for the server. `scratch` is a directory of this daemon, on the store's disk."""
+    """The builder of one daemon. `scratch` is a directory on the store's disk."""
 
     images: ImageStore
     content: ContentStore
@@ -99,27 +99,27 @@ class Builds:
     scratch: Path
 
     def build(self, request: BuildRequest, body: AsyncIterator[bytes]) -> AsyncIterator[Message]:
-        """The classic protocol's objects. Raises, before the first one, what is wrong with the
-        request, the context or the Dockerfile.
+        """Run a classic build and yield its progress objects.
 
-        The body is read to its end before the first object: clients deadlock otherwise.
+        A wrong request, context or Dockerfile raises before the first object. The body is read to
+        its end before that: clients deadlock otherwise.
         """
 
-        async def work(messages: Messages) -> None:
+        async def work(messages: ClassicProgress) -> None:
             await self._build(request, body, messages)
 
         return read_build(work, quiet=request.quiet)
 
     async def keep_result(self, image: Digest) -> None:
-        """Of an image that its user knows by id only: pruning the cache doesn't take it."""
+        """Mark an image without a name as the user's, so that pruning the cache leaves it."""
         await self.cache.keep_result(image)
 
     def tell_of(self, image: Image) -> None:
-        """A build has ended with this image, which the engine keeps."""
+        """Publish the event that a build has created this image."""
         self.events.named("create", image, image.id)
 
     def clean(self) -> None:
-        """At start, blocking: remove what builds of a dead daemon left."""
+        """Remove the mounts, directories and snapshots of a dead daemon's builds. Blocks."""
         self.scratch.mkdir(parents=True, exist_ok=True, mode=0o700)
         mounts.unmount_below(self.scratch)
         for path in self.scratch.glob(f"{_PREFIX}*"):
@@ -129,11 +129,11 @@ class Builds:
                 self.snapshots.remove(snapshot.key)
 
     async def _build(
-        self, request: BuildRequest, body: AsyncIterator[bytes], messages: Messages
+        self, request: BuildRequest, body: AsyncIterator[bytes], messages: ClassicProgress
     ) -> None:
         async with self.scratch_directory() as scratch:
             downloader = UrlDownloader(scratch, self.workers)
-            context, filename = await self._context(request, body, scratch, downloader)
+            context, filename = await self._read_context(request, body, scratch, downloader)
             with context:
                 dockerfile, visible, rules = await self.workers.run(_read, context, filename)
                 dockerfile.up_to(request.target)
@@ -152,13 +152,13 @@ class Builds:
                     host=request.host,
                 )
                 credentials = GivenCredentials(request.credentials)
-                space = space_of(request.build_args)
+                space = get_cache_space(request.build_args)
                 # what an image says of its steps may name layers of others; a space has its own
                 named = () if space else request.cache_from
                 imports = await self.caches.sources(
                     [CacheOption(INLINE, {"ref": name}) for name in named],
                     credentials,
-                    lambda text: messages.put(stream(f"{text}\n")),
+                    lambda text: messages.put(make_stream_message(f"{text}\n")),
                 )
                 builder = self.builder(
                     credentials,
@@ -174,21 +174,28 @@ class Builds:
                     emit=messages,
                 )
         identifier = Digest(state.identity)
-        unused = unused_arguments(dockerfile, request.build_args)
+        unused = list_unused_arguments(dockerfile, request.build_args)
         await self._finish(request, identifier, unused, messages)
 
     async def _finish(
-        self, request: BuildRequest, identifier: Digest, unused: list[str], messages: Messages
+        self,
+        request: BuildRequest,
+        identifier: Digest,
+        unused: list[str],
+        messages: ClassicProgress,
     ) -> None:
+        """Give the built image its tags, and write the last messages."""
         if request.quiet:
-            messages.put(stream(f"{identifier}\n"))
+            messages.put(make_stream_message(f"{identifier}\n"))
         else:
             if unused:
                 names = " ".join(unused)
                 messages.put(
-                    stream(f"[Warning] One or more build-args [{names}] were not consumed\n")
+                    make_stream_message(
+                        f"[Warning] One or more build-args [{names}] were not consumed\n"
+                    )
                 )
-            messages.put(stream(f"Successfully built {short(identifier)}\n"))
+            messages.put(make_stream_message(f"Successfully built {short(identifier)}\n"))
         if not request.tags:
             await self.keep_result(identifier)
         image = await self.workers.run(self.images.get, identifier)
@@ -196,21 +203,24 @@ class Builds:
         for reference in request.tags:
             await self.tagger.give_name(image, reference)
             if not request.quiet:
-                messages.put(stream(f"Successfully tagged {reference.familiar}\n"))
+                messages.put(make_stream_message(f"Successfully tagged {reference.familiar}\n"))
 
     def builder(
         self,
         credentials: CredentialSource,
         *,
         cache_from: Sequence[str] = (),
-        imports: Sequence[Source] = (),
+        imports: Sequence[ImportedCache] = (),
         space: str = "",
         found: dict[str, Image] | None = None,
         policy: SourcePolicy | None = None,
     ) -> Builder:
-        """`cache_from` narrows the cache to the steps of these images, `imports` widen it. In a
-        `space` of its own a build finds only what was made there (cache_space.py). `found` gets
-        the images that the build begins with; `policy` decides about them."""
+        """Return a builder for one build.
+
+        `cache_from` narrows the cache to the steps of these images, `imports` widen it, and `space`
+        names a private part of it. The builder adds its base images to `found`; `policy` decides
+        about them.
+        """
         bases = StoredBases(
             images=self.images,
             puller=self.puller,
@@ -220,7 +230,7 @@ class Builds:
             found={} if found is None else found,
             policy=policy,
         )
-        cache: Cache = self.cache
+        cache: StepCache = self.cache
         if space:
             cache = CacheSpace(self.cache, space)
         elif cache_from:
@@ -248,8 +258,8 @@ class Builds:
         )
 
     @asynccontextmanager
-    async def files_of(self, state: State) -> AsyncIterator[DirectoryTree]:
-        """The file system of a built image, mounted for a while."""
+    async def files_of(self, state: ImageState) -> AsyncIterator[DirectoryTree]:
+        """Mount the file system of a built image read-only."""
         async with self.scratch_directory() as scratch:
             with self.leases.hold() as lease:
                 workspaces = Workspaces(
@@ -265,21 +275,21 @@ class Builds:
 
     @asynccontextmanager
     async def scratch_directory(self) -> AsyncIterator[Path]:
-        """A directory that goes away with its build."""
+        """Make a directory that is removed when the context is left."""
         path = Path(await self.workers.run(tempfile.mkdtemp, prefix=_PREFIX, dir=self.scratch))
         try:
             yield path
         finally:
             await shielded(lambda: self.workers.run(shutil.rmtree, path), what="build scratch")
 
-    async def _context(
+    async def _read_context(
         self,
         request: BuildRequest,
         body: AsyncIterator[bytes],
         scratch: Path,
         downloader: UrlDownloader,
     ) -> tuple[ContextTree, str]:
-        """With the Dockerfile's name in it."""
+        """Read the context from the body or a URL; return it and the Dockerfile's name in it."""
         name = request.dockerfile
         if not request.remote:
             read = partial(read_context, scratch=scratch)
@@ -288,28 +298,27 @@ class Builds:
             pass
         keep = is_true(request.build_args.get(KEEP_GIT_ARGUMENT))
         path = await downloader.context(request.remote, keep_git_dir=keep)
-        return await self.workers.run(remote_context, path, scratch, name)
+        return await self.workers.run(read_remote_context, path, scratch, name)
 
 
-def remote_context(path: Path, scratch: Path, dockerfile: str) -> tuple[ContextTree, str]:
-    """A directory, a tar, or anything else taken for a Dockerfile, whatever name was asked for.
+def read_remote_context(path: Path, scratch: Path, dockerfile: str) -> tuple[ContextTree, str]:
+    """Read a fetched directory or tar as a context; any other file counts as a Dockerfile.
 
-    Returns the name that it has in the context, too.
+    Also return the Dockerfile's name in the context.
     """
     if path.is_dir():
-        return directory_context(path, scratch), dockerfile
+        return read_directory(path, scratch), dockerfile
     with path.open("rb") as source:
         try:
             return read_context(source, scratch), dockerfile
         except CorruptTar:
             source.seek(0)
             name = DEFAULT_DOCKERFILE
-            return single_dockerfile(source.read(), name, scratch), name
+            return make_single_file(source.read(), name, scratch), name
 
 
 def _read(context: ContextTree, name: str) -> tuple[Dockerfile, ContextTree, IgnoreRules]:
-    """The Dockerfile, the context as COPY sees it (without what .dockerignore excludes), and the
-    rules of that."""
+    """Return the parsed Dockerfile, the context without ignored files, and the ignore rules."""
     wanted = name or DEFAULT_DOCKERFILE
     try:
         text = context.read_text(wanted)
@@ -317,15 +326,15 @@ def _read(context: ContextTree, name: str) -> tuple[Dockerfile, ContextTree, Ign
         if name not in {"", DEFAULT_DOCKERFILE}:
             raise
         wanted = DEFAULT_DOCKERFILE.lower()
-        text = _lower_case(context, wanted)
+        text = _read_lower_case(context, wanted)
     if not text:
         raise EmptyDockerfile(wanted)
-    rules = ignore_rules(context, wanted)
+    rules = read_ignore_rules(context, wanted)
     visible = context.without(rules.excluded) if rules else context
     return parse_dockerfile(text), visible, rules
 
 
-def _lower_case(context: ContextTree, name: str) -> str:
+def _read_lower_case(context: ContextTree, name: str) -> str:
     try:
         return context.read_text(name)
     except ContextFileMissing:

@@ -14,10 +14,10 @@ from sampan.builder.cache_document import (
     CONFIG_TYPE,
     MAX_BYTES,
     decode,
-    inline_document,
+    extract_inline_cache,
 )
 from sampan.builder.cache_history import ImageHistory
-from sampan.builder.cache_import import Imported, Source
+from sampan.builder.cache_import import DocumentCache, ImportedCache
 from sampan.engine.images.fetch_layers import LayerFetcher
 from sampan.engine.images.layers import LayersHere
 from sampan.engine.images.push_layers import LayerPusher
@@ -68,7 +68,9 @@ class RegistryCaches:
         credentials: Credentials,
         lease: Lease,
     ) -> None:
-        """`document` is asked for when the layers' blobs in the registry are known, by diff id."""
+        """Push the layers, then the cache's manifest. `document` gets the pushed blobs by diff
+        id.
+        """
         repository = await self.registries.repository(reference, credentials, actions=PUSH)
         pusher = BlobPusher(repository, self.workers)
         layer_pusher = LayerPusher(
@@ -84,7 +86,9 @@ class RegistryCaches:
 
         async def send(layer: LocalLayer) -> None:
             async with limit:
-                sent[layer.diff_id] = await layer_pusher.push(layer, _silent, _silent)
+                sent[layer.diff_id] = await layer_pusher.push(
+                    layer, _ignore_progress, _ignore_progress
+                )
 
         async with TaskGroup() as group:
             for layer in layers:
@@ -94,9 +98,9 @@ class RegistryCaches:
         config = await self.workers.run(self.content.put, data)
         if not await pusher.has_blob(config.digest):
             await pusher.upload(
-                config.digest, len(data), lambda: self.content.open(config.digest), _silent
+                config.digest, len(data), lambda: self.content.open(config.digest), _ignore_progress
             )
-        manifest = _manifest(config.digest, data, list(dict.fromkeys(sent.values())))
+        manifest = _encode_manifest(config.digest, data, list(dict.fromkeys(sent.values())))
         target = reference.tag or "latest"
         await pusher.put_manifest(target, manifest, mediatypes.OCI_MANIFEST)
 
@@ -106,9 +110,11 @@ class RegistryCaches:
         here: LayersHere,
         get: Callable[[Digest], Image],
         credentials: Credentials,
-    ) -> Source | None:
-        """Of an image without a cache its history; None: it's no image. `get` finds images that
-        are here. Raises what the registry says, BadCacheDocument."""
+    ) -> ImportedCache | None:
+        """Fetch a cache, an image's inline cache or else its history; None if it is no image.
+
+        `get` finds images that are here. Raises the registry's failure, BadCacheDocument.
+        """
         repository, blob = await Resolver(self.registries).top(reference, credentials=credentials)
         found = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
         if isinstance(found, Index):
@@ -122,12 +128,12 @@ class RegistryCaches:
         config = await fetch_small(repository, found.config, limit=MAX_BYTES)
         blobs = _RegistryLayers(repository, self.fetcher, here, self.workers)
         if found.config.mediaType == CONFIG_TYPE:
-            return Imported(decode(config), blobs)
+            return DocumentCache(decode(config), blobs)
         if found.config.mediaType == _BUILDKITS:
             raise OtherFormat
-        document = inline_document(config, found.layers)
+        document = extract_inline_cache(config, found.layers)
         if document is not None:
-            return Imported(document, blobs)
+            return DocumentCache(document, blobs)
         if found.config.mediaType not in mediatypes.CONFIGS:
             return None
         return ImageHistory(image_config.decode(config), found.layers, get, blobs)
@@ -150,17 +156,16 @@ class _RegistryLayers:
         async with AsyncExitStack() as stack:
             for one, layer in zip(present, layers, strict=True):
                 if one is None:
-                    await self.fetcher.fetch(stack, self.repository, layer, _silent)
+                    await self.fetcher.fetch(stack, self.repository, layer, _ignore_progress)
                 found.append(one or layer)
         return tuple(found)
 
 
-def _manifest(config: Digest, data: bytes, layers: Sequence[Descriptor]) -> bytes:
+def _encode_manifest(config: Digest, data: bytes, layers: Sequence[Descriptor]) -> bytes:
     described = Descriptor(mediaType=CONFIG_TYPE, digest=config, size=len(data))
     return manifests.encode(
         Manifest(mediaType=mediatypes.OCI_MANIFEST, config=described, layers=tuple(layers))
     )
 
 
-def _silent(*_: object) -> None:
-    """Nobody watches."""
+def _ignore_progress(*_: object) -> None: ...

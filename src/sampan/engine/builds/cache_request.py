@@ -31,7 +31,9 @@ class BadTerm(InvalidArgument):
 
 
 def parse_prune_query(text: Callable[[str], str]) -> PruneWish:
-    """`text` gives a parameter or "". Raises InvalidArgument."""
+    """Parse the query of POST /build/prune; `text` returns a parameter or "". Raises
+    InvalidArgument.
+    """
     filters = wire_filters.parse(text("filters"))
     ages = [value for name in _AGES for value in filters.get(name)]
     if len(ages) > 1:
@@ -40,14 +42,14 @@ def parse_prune_query(text: Callable[[str], str]) -> PruneWish:
         everything=text("all").strip().lower() in _ON,
         filters=filters,
         unused_for_ns=max(gotime.now_ns() - parse_until(ages[0]), 1) if ages else 0,
-        reserved_bytes=_number(text, "reserved-space") or _number(text, "keep-storage"),
-        max_used_bytes=_number(text, "max-used-space"),
-        min_free_bytes=_number(text, "min-free-space"),
+        reserved_bytes=_parse_bytes(text, "reserved-space") or _parse_bytes(text, "keep-storage"),
+        max_used_bytes=_parse_bytes(text, "max-used-space"),
+        min_free_bytes=_parse_bytes(text, "min-free-space"),
     )
 
 
 def parse_terms(terms: Sequence[str]) -> Filters:
-    """BuildKit's filters: `id~=abc`, `type==regular`, `shared`. Raises InvalidArgument.
+    """Parse BuildKit's filters: `id~=abc`, `type==regular`, `shared`. Raises InvalidArgument.
 
     buildx sends all of them in one text, with commas between them, and an empty one for none.
     """
@@ -61,7 +63,7 @@ def parse_terms(terms: Sequence[str]) -> Filters:
     return Filters(found)
 
 
-def _number(text: Callable[[str], str], name: str) -> int:
+def _parse_bytes(text: Callable[[str], str], name: str) -> int:
     given = text(name)
     try:
         return max(int(given or "0"), 0)

@@ -1,4 +1,4 @@
-"""Build caches in a store of blobs that somebody lends: the same manifest as in a registry.
+"""Build caches in a directory that the client lends, with the same manifest as in a registry.
 
 The store has no names. Who lends it keeps the manifest's descriptor, and brings its digest along
 when the cache is wanted again. Nothing is trusted: every blob is hashed when it comes.
@@ -31,7 +31,7 @@ _CHUNK = 1 << 20
 
 
 class BlobStore(Protocol):
-    """Raises what its owner says."""
+    """The client's directory. Its methods raise the client's failures."""
 
     def pieces(self, digest: Digest, /) -> AsyncIterator[bytes]: ...
 
@@ -50,7 +50,7 @@ async def write_store(
     content: ContentStore,
     workers: Workers,
 ) -> Descriptor:
-    """Returns the manifest's."""
+    """Write a cache's layers, document and manifest; return the manifest's descriptor."""
     for layer in layers:
         await copy_blob(store, layer, content, workers)
     config = await _put(store, document, CONFIG_TYPE)
@@ -61,6 +61,8 @@ async def write_store(
 async def copy_blob(
     store: BlobStore, blob: Descriptor, content: ContentStore, workers: Workers
 ) -> None:
+    """Copy a blob from the engine's content store into `store`."""
+
     def write(out: Writable) -> None:
         with content.open(blob.digest) as source:
             while data := source.read(_CHUNK):
@@ -70,7 +72,7 @@ async def copy_blob(
 
 
 async def read_store(store: BlobStore, manifest: Digest) -> CacheDocument:
-    """Raises BadCacheDocument."""
+    """Read the cache whose manifest has that digest. Raises BadCacheDocument."""
     found = parse_manifest(await _get(store, manifest), mediatypes.OCI_MANIFEST)
     if not isinstance(found, Manifest) or found.config.mediaType != CONFIG_TYPE:
         raise BadCacheDocument("the directory has no build cache of this engine")
@@ -109,7 +111,7 @@ class StoreLayers:
     async def fetch(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
-        """Raises DataLoss for another content than promised."""
+        """Fetch the layers that aren't here. Raises DataLoss for a wrong content."""
         present = await self.workers.run(self.here.find, spec, layers, lease)
         for one, layer in zip(present, layers, strict=True):
             if one is None and not self.content.has(layer.digest):

@@ -1,4 +1,4 @@
-"""What the build cache takes, and giving it back: `system df`, `builder prune`, the bound on size.
+"""Disk use of the build cache, and its pruning: `system df`, `builder prune`, the bound on size.
 
 A record is a finished step (regular), the directory of a cache mount (exec.cachemount), or the last
 copy of a client's directory (source.local):
@@ -18,9 +18,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from sampan.builder.cache import BuildCache, Entry
+from sampan.builder.cache import BuildCache, CachedStep
 from sampan.builder.cache_mounts import CacheMountInfo, CacheMounts
-from sampan.builder.context_copies import ContextCopies, CopyInfo
+from sampan.builder.context_copies import ContextCopies, ContextCopyInfo
 from sampan.engine.builds.prune_wish import PruneWish
 from sampan.engine.events import EventLog
 from sampan.engine.images.layers import chains_of
@@ -55,12 +55,12 @@ class CacheRecord:
 
     @property
     def freed_bytes(self) -> int:
-        """What its removal gives back."""
+        """The bytes that the record's removal gives back."""
         return 0 if self.shared else self.size_bytes
 
 
 @dataclass(frozen=True, slots=True)
-class Pruned:
+class PrunedCache:
     records: tuple[CacheRecord, ...] = ()
 
     @property
@@ -70,7 +70,7 @@ class Pruned:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class BuildCacheUse:
-    """Facade for the server, BuildKit's control service and the collection in the background."""
+    """Lists and prunes cached steps, cache mounts and copies of contexts."""
 
     cache: BuildCache
     mounts: CacheMounts
@@ -86,15 +86,15 @@ class BuildCacheUse:
     _layers: dict[str, int] = field(default_factory=dict)  # sizes by chain id
 
     async def records(self) -> list[CacheRecord]:
-        """Newest use first."""
-        contained = self._in_containers(await self.workers.run(self.images.list))
-        steps = await self.workers.run(self._steps, contained)
+        """Return all records, the most recently used first."""
+        contained = self._select_in_containers(await self.workers.run(self.images.list))
+        steps = await self.workers.run(self._list_steps, contained)
         mounts, copies = await self.mounts.list(), await self.copies.list()
-        found = [*steps, *map(_of_mount, mounts), *map(_of_copy, copies)]
+        found = [*steps, *map(_describe_mount, mounts), *map(_describe_copy, copies)]
         return sorted(found, key=lambda record: (-record.used_ns, record.id))
 
-    async def prune(self, wish: PruneWish) -> Pruned:
-        """Raises InvalidFilter."""
+    async def prune(self, wish: PruneWish) -> PrunedCache:
+        """Remove the records that `wish` selects, and publish an event. Raises InvalidFilter."""
         _check(wish.filters)
         records = await self.records()
         free_bytes = shutil.disk_usage(self.root).free
@@ -103,19 +103,19 @@ class BuildCacheUse:
         await self.workers.run(self.cache.tidy)
         if removed:
             await self.workers.run(self.garbage.collect)
-        pruned = Pruned(tuple(removed))
+        pruned = PrunedCache(tuple(removed))
         self.events.publish("builder", "prune", "", {"reclaimed": str(pruned.freed_bytes)})
         return pruned
 
-    async def collect(self, wish: PruneWish) -> Pruned:
-        """As prune, but nothing is said, or done, where nothing goes; in the background."""
+    async def collect(self, wish: PruneWish) -> PrunedCache:
+        """Prune, but do nothing and publish no event if no record is selected."""
         free_bytes = shutil.disk_usage(self.root).free
         if not choose(await self.records(), wish, now_ns=gotime.now_ns(), free_bytes=free_bytes):
-            return Pruned()
+            return PrunedCache()
         return await self.prune(wish)
 
     async def _remove(self, chosen: Sequence[CacheRecord]) -> list[CacheRecord]:
-        contained = self._in_containers(await self.workers.run(self.images.list))
+        contained = self._select_in_containers(await self.workers.run(self.images.list))
         steps = [record for record in chosen if record.kind == REGULAR]
         removed = await self.workers.run(self._forget, steps, contained)
         for record in chosen:
@@ -125,16 +125,16 @@ class BuildCacheUse:
                 removed.append(record)
         return removed
 
-    def _in_containers(self, images: Iterable[Image]) -> frozenset[str]:
-        """Asked on the event loop."""
+    def _select_in_containers(self, images: Iterable[Image]) -> frozenset[str]:
+        """Return the ids of the images that containers use. Call it on the event loop."""
         return frozenset(image.id for image in images if self.users.users_of(image.id))
 
     # --- in a worker ------------------------------------------------------------------------
 
-    def _steps(self, contained: frozenset[str]) -> list[CacheRecord]:
+    def _list_steps(self, contained: frozenset[str]) -> list[CacheRecord]:
         entries = self.cache.entries()
         images = {image.id: image for image in self.images.list()}
-        kept = self._kept(images, contained)
+        kept = self._find_kept(images, contained)
         shared = {chain for one in kept for chain in chains_of(images[one].spec)}
         makers = {entry.image: key for key, entry in entries.items()}
         chains = {image.chain_id for image in images.values()}
@@ -149,11 +149,11 @@ class BuildCacheUse:
                 CacheRecord(
                     id=key,
                     kind=REGULAR,
-                    description=entry.before.text or _command(image),
+                    description=entry.before.text or _get_command(image),
                     parents=(parent,) if parent is not None else (),
                     in_use=self.cache.in_use(entry),
                     shared=image.id in kept or image.chain_id in shared,
-                    size_bytes=self._layer_bytes(image),
+                    size_bytes=self._measure_layer(image),
                     created_ns=entry.created_ns,
                     used_ns=entry.used_ns,
                     uses=entry.uses,
@@ -161,8 +161,10 @@ class BuildCacheUse:
             )
         return found
 
-    def _kept(self, images: dict[Digest, Image], contained: frozenset[str]) -> frozenset[Digest]:
-        """The user's images and all below them."""
+    def _find_kept(
+        self, images: dict[Digest, Image], contained: frozenset[str]
+    ) -> frozenset[Digest]:
+        """Return the ids of the user's images and of all their ancestors."""
         results = self.cache.results()
         kept: set[Digest] = set()
         for image in images.values():
@@ -174,6 +176,7 @@ class BuildCacheUse:
         return frozenset(kept)
 
     def _is_users(self, image: Image, results: frozenset[str], contained: frozenset[str]) -> bool:
+        """Return whether an image is the user's: named, pulled, a result, or in a container."""
         is_kept = (
             not image.built_here
             or image.id in results
@@ -186,8 +189,8 @@ class BuildCacheUse:
             or bool(self.images.references(image.id))
         )
 
-    def _layer_bytes(self, image: Image) -> int:
-        """Of the layer that the step made, unpacked and as a blob."""
+    def _measure_layer(self, image: Image) -> int:
+        """Return the bytes on disk of the step's own layer, unpacked and as a blob."""
         history = image.spec.history
         if image.chain_id is None or not history or history[-1].empty_layer:
             return 0
@@ -199,11 +202,12 @@ class BuildCacheUse:
         return self._layers[image.chain_id]
 
     def _forget(self, steps: Sequence[CacheRecord], contained: frozenset[str]) -> list[CacheRecord]:
+        """Remove cached steps and the images that only they need; return the removed records."""
         makers = Counter(entry.image for entry in self.cache.entries().values())
         results = self.cache.results()
 
-        def drop(entry: Entry) -> None:
-            """The image, and those below it, as long as nobody needs them."""
+        def drop(entry: CachedStep) -> None:
+            """Remove the entry's image and its ancestors, as far as nobody needs them."""
             makers[entry.image] -= 1
             identifier: Digest | None = entry.image
             while identifier is not None and makers[identifier] <= 0:
@@ -222,7 +226,7 @@ class BuildCacheUse:
 def choose(
     records: Sequence[CacheRecord], wish: PruneWish, *, now_ns: int, free_bytes: int
 ) -> list[CacheRecord]:
-    """What `wish` takes, in the order of removal. Pure."""
+    """Return the records that `wish` selects, in the order of their removal. Pure."""
     total = sum(record.freed_bytes for record in records)
     kept = wish.kept_bytes(total, free_bytes)
     chosen = []
@@ -251,7 +255,7 @@ def _check(filters: Filters) -> None:
 
 
 def matches(record: CacheRecord, filters: Filters) -> bool:
-    """All but ages."""
+    """Return whether a record passes the filters, apart from those by age."""
     switches = {"inuse": record.in_use, "shared": record.shared, "private": not record.shared}
     for name, value in switches.items():
         if name in filters and filters.boolean(name, default=True) != value:
@@ -259,33 +263,35 @@ def matches(record: CacheRecord, filters: Filters) -> bool:
     return (
         filters.match_labels({})
         and filters.match_no_labels({})
-        and _begins(filters.get("id"), record.id)
+        and _has_prefix(filters.get("id"), record.id)
         and filters.match_exact("type", record.kind)
-        and _contains(filters.get("description"), record.description)
+        and _has_part(filters.get("description"), record.description)
     )
 
 
-def _begins(wanted: Sequence[str], text: str) -> bool:
+def _has_prefix(wanted: Sequence[str], text: str) -> bool:
     return not wanted or any(text.startswith(one) for one in wanted)
 
 
-def _contains(wanted: Sequence[str], text: str) -> bool:
+def _has_part(wanted: Sequence[str], text: str) -> bool:
     return not wanted or any(one in text for one in wanted)
 
 
-def _command(image: Image) -> str:
+def _get_command(image: Image) -> str:
     return image.spec.history[-1].created_by if image.spec.history else ""
 
 
-def _of_mount(info: CacheMountInfo) -> CacheRecord:
-    return _of_files(info, CACHE_MOUNT, f"cached mount {info.id}")
+def _describe_mount(info: CacheMountInfo) -> CacheRecord:
+    return _describe_files(info, CACHE_MOUNT, f"cached mount {info.id}")
 
 
-def _of_copy(info: CopyInfo) -> CacheRecord:
-    return _of_files(info, LOCAL, f"local source for {info.title}")
+def _describe_copy(info: ContextCopyInfo) -> CacheRecord:
+    return _describe_files(info, LOCAL, f"local source for {info.title}")
 
 
-def _of_files(info: CacheMountInfo | CopyInfo, kind: str, description: str) -> CacheRecord:
+def _describe_files(
+    info: CacheMountInfo | ContextCopyInfo, kind: str, description: str
+) -> CacheRecord:
     return CacheRecord(
         id=info.key,
         kind=kind,

@@ -17,19 +17,19 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
-from sampan.builder.cache import Made
+from sampan.builder.cache import SolvedStep
 from sampan.builder.cache_document import (
     BadCacheDocument,
     CacheDocument,
-    document_of,
     encode,
-    inline_document,
-    layers_of,
-    on_the_way_to,
+    extract_inline_cache,
+    list_new_layers,
+    make_cache_document,
+    select_final_steps,
 )
 from sampan.builder.cache_history import ImageHistory
-from sampan.builder.cache_import import Imported, Source
-from sampan.builder.results import State
+from sampan.builder.cache_import import DocumentCache, ImportedCache
+from sampan.builder.results import ImageState
 from sampan.engine.builds.bases import CredentialSource
 from sampan.engine.builds.cache_registry import RegistryCaches
 from sampan.engine.builds.cache_store import StoreLayers, StoreOf, read_store, write_store
@@ -93,7 +93,7 @@ class CacheOption:
     options: Mapping[str, str] = field(default_factory=dict)
 
     def get(self, name: str) -> str:
-        """Raises MissingCacheOption."""
+        """Return a required option. Raises MissingCacheOption."""
         value = self.options.get(name, "")
         if not value:
             raise MissingCacheOption(self.kind, name)
@@ -101,7 +101,7 @@ class CacheOption:
 
     @property
     def form(self) -> Form | None:
-        """None: nobody asked for one."""
+        """The requested compression of layers, or None."""
         return parse_form(self.options) if _FORM_OPTIONS & self.options.keys() else None
 
     @property
@@ -110,11 +110,14 @@ class CacheOption:
 
     @property
     def everything(self) -> bool:
+        """Return whether the steps of all stages are wanted (mode=max)."""
         return self.options.get("mode", "min") == "max"
 
 
 def check_targets(targets: Sequence[CacheOption]) -> None:
-    """Before anything is built. Raises CacheTypeUnsupported, InvalidArgument."""
+    """Check the options of --cache-to before anything is built. Raises CacheTypeUnsupported,
+    InvalidArgument.
+    """
     for target in targets:
         mode = target.options.get("mode", "min")
         if mode not in _MODES:
@@ -145,7 +148,7 @@ def _check_options(target: CacheOption) -> None:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class BuildCaches:
-    """One of the daemon."""
+    """Imports and exports build caches."""
 
     images: ImageStore
     content: ContentStore
@@ -160,32 +163,35 @@ class BuildCaches:
         credentials: CredentialSource,
         note: Callable[[str], None],
         stores: StoreOf | None = None,
-    ) -> list[Source]:
-        """`note` is told of those that can't be had. Nothing of layers is fetched yet."""
-        found: list[Source] = []
+    ) -> list[ImportedCache]:
+        """Read the documents of caches, without their layers; report unreadable ones to `note`."""
+        found: list[ImportedCache] = []
         for option in wanted:
             try:
-                found += await self._sources(option, credentials, stores)
+                found += await self._read_source(option, credentials, stores)
             except (SampanError, OSError) as error:
-                note(f"the build cache {_shown(option)} is not used: {error}")
+                note(f"the build cache {_format_option(option)} is not used: {error}")
         return found
 
     async def write(
         self,
         target: CacheOption,
-        steps: Sequence[Made],
-        results: Sequence[State],
+        steps: Sequence[SolvedStep],
+        results: Sequence[ImageState],
         credentials: CredentialSource,
         stores: StoreOf,
     ) -> Mapping[str, str]:
-        """`results` are those of all platforms. Returns what the client has to know. Raises what
-        the registry or the directory says. `inline` is the builder's."""
-        chosen = list(steps) if target.everything else on_the_way_to(results, steps)
-        layers = layers_of(chosen)
+        """Export steps to a registry or a directory; return the answers for the client.
+
+        `results` are the final states of all platforms. Raises the registry's or the client's
+        failure.
+        """
+        chosen = list(steps) if target.everything else select_final_steps(results, steps)
+        layers = list_new_layers(chosen)
 
         def document(blobs: Mapping[str, Descriptor]) -> CacheDocument:
             known = {one.diff_id: blobs[one.diff_id] for one in layers if one.diff_id in blobs}
-            return document_of(chosen, known, self.content.read)
+            return make_cache_document(chosen, known, self.content.read)
 
         with self.leases.hold() as lease:
             for layer in layers:
@@ -215,20 +221,20 @@ class BuildCaches:
             LocalLayer(one.diff_id, pack(self.content, one.blob, lease, form)) for one in layers
         ]
 
-    async def _sources(
+    async def _read_source(
         self, option: CacheOption, credentials: CredentialSource, stores: StoreOf | None
-    ) -> Sequence[Source]:
+    ) -> Sequence[ImportedCache]:
         if option.kind == LOCAL and stores is not None:
             store = await stores(option.get("src"))
             if "digest" not in option.options:
                 raise NotFound("the directory has no build cache")
             found = await read_store(store, Digest(option.get("digest")))
-            return [Imported(found, StoreLayers(store, self.here, self.content, self.workers))]
+            return [DocumentCache(found, StoreLayers(store, self.here, self.content, self.workers))]
         if option.kind not in {REGISTRY, INLINE}:
             raise CacheTypeUnsupported(option.kind)
         reference = parse_reference(option.get("ref"))
-        here = await self.workers.run(self._of_image, str(reference))
-        if option.kind == INLINE or any(isinstance(one, Imported) for one in here):
+        here = await self.workers.run(self._read_image, str(reference))
+        if option.kind == INLINE or any(isinstance(one, DocumentCache) for one in here):
             return here
         try:
             imported = await self.registries.fetch(
@@ -243,20 +249,20 @@ class BuildCaches:
             return here
         return here if imported is None else [imported, *here]
 
-    def _of_image(self, name: str) -> Sequence[Source]:
-        """What an image that is here knows of its steps."""
+    def _read_image(self, name: str) -> Sequence[ImportedCache]:
+        """Return the inline cache and the history of an image that is here."""
         try:
             image = self.images.resolve(name)
-            document = inline_document(self.content.read(image.id), image.layers)
+            document = extract_inline_cache(self.content.read(image.id), image.layers)
         except SampanError:
             return []
         blobs = _StoredLayers(self.here)
         history = ImageHistory(image.spec, image.layers, self.images.get, blobs)
-        return [history] if document is None else [Imported(document, blobs), history]
+        return [history] if document is None else [DocumentCache(document, blobs), history]
 
 
 class _StoredLayers:
-    """See cache_import.LayerBlobs: those of an image that is here."""
+    """See cache_import.LayerBlobs: the layers of an image that is here."""
 
     def __init__(self, here: LayersHere) -> None:
         self._here = here
@@ -271,6 +277,6 @@ class _StoredLayers:
         return tuple(one for one in found if one is not None)
 
 
-def _shown(option: CacheOption) -> str:
+def _format_option(option: CacheOption) -> str:
     named = [f"{name}={value}" for name, value in sorted(option.options.items())]
     return ",".join([f"type={option.kind}", *named])

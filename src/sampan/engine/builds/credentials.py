@@ -1,4 +1,4 @@
-"""What a build's client lends for the servers that its sources come from: secrets with fixed names.
+"""Credentials for git and web servers, from secrets with fixed names that the client lends.
 
     GIT_AUTH_HEADER.HOST, GIT_AUTH_TOKEN.HOST, GIT_AUTH_HEADER, GIT_AUTH_TOKEN    git over HTTP
     HTTP_AUTH_TOKEN_HOST, HTTP_AUTH_HEADER_HOST                                   files by HTTP
@@ -11,7 +11,7 @@ scheme alone ("basic") beside a token, BuildKit's code as the whole value: both 
 import base64
 from urllib.parse import urlsplit
 
-from sampan.builder.given_secrets import Secrets
+from sampan.builder.given_secrets import BuildSecrets
 from sampan.errors import InvalidArgument
 
 _ANYBODY = "x-access-token"  # what GitHub, GitLab and others take beside a token
@@ -22,8 +22,8 @@ class UnsendableSecret(InvalidArgument):
         super().__init__(f"the secret {name} can't be a header: it has more than one line")
 
 
-async def find_git_authorization(secrets: Secrets, remote: str) -> str:
-    """The header's value for a repository; "" when nothing is lent for it."""
+async def find_git_authorization(secrets: BuildSecrets, remote: str) -> str:
+    """Return the Authorization header for a repository, or "" if no secret is lent for it."""
     parts = urlsplit(remote)
     if parts.scheme not in {"http", "https"}:
         return ""
@@ -32,28 +32,28 @@ async def find_git_authorization(secrets: Secrets, remote: str) -> str:
         if " " in header:
             return header
         if token := await _get(secrets, f"GIT_AUTH_TOKEN{suffix}"):
-            return _with_scheme(header or "basic", token)
+            return _add_scheme(header or "basic", token)
         if header:
             return header
     return ""
 
 
-async def find_web_authorization(secrets: Secrets, url: str) -> str:
-    """The header's value for a file; "" when nothing is lent for its host."""
+async def find_web_authorization(secrets: BuildSecrets, url: str) -> str:
+    """Return the Authorization header for a download, or "" if no secret is lent for its host."""
     host = urlsplit(url).hostname or ""
     if token := await _get(secrets, f"HTTP_AUTH_TOKEN_{host}"):
         return f"Bearer {token}"
     return await _get(secrets, f"HTTP_AUTH_HEADER_{host}")
 
 
-def _with_scheme(scheme: str, token: str) -> str:
+def _add_scheme(scheme: str, token: str) -> str:
     if scheme.lower() != "basic":
         return f"{scheme} {token}"
     pair = token if ":" in token else f"{_ANYBODY}:{token}"
     return f"{scheme} {base64.b64encode(pair.encode()).decode()}"
 
 
-async def _get(secrets: Secrets, name: str) -> str:
+async def _get(secrets: BuildSecrets, name: str) -> str:
     value = await secrets.get(name)
     text = (value or b"").decode("utf-8", "replace").strip()
     if any(ord(char) < 0x20 for char in text):

@@ -29,11 +29,11 @@ from sampan.builder.executor import (
     StepSession,
 )
 from sampan.builder.parallelism import StepSlots
-from sampan.engine.builds.held import Container, HeldTasks
-from sampan.engine.builds.insecure import insecure_devices
-from sampan.engine.builds.network import BuildNetwork, FindProcess, Joined
+from sampan.engine.builds.held import HeldTasks, MonitoredContainer
+from sampan.engine.builds.insecure import list_insecure_devices
+from sampan.engine.builds.network import BuildNetwork, FindProcess, StepNetwork
 from sampan.engine.builds.shown_files import ShownFiles, hide_below
-from sampan.engine.builds.step_output import Following
+from sampan.engine.builds.step_output import OutputPump
 from sampan.engine.containers.create.validate import check_extra_host
 from sampan.engine.containers.run.spec_mounts import with_locked_options
 from sampan.lib.cleanup import shielded
@@ -104,14 +104,14 @@ class BuildExecutor:
         self._runtime = self._program()
 
     def session(self, host: HostSettings) -> AbstractAsyncContextManager[StepSession]:
-        """Raises InvalidArgument for limits and extra hosts that can't be."""
+        """Open the network and limits that a build's steps share. Raises InvalidArgument."""
         limits.check(host, self._facts)
         for entry in host.ExtraHosts or ():
             check_extra_host(entry)
-        return self._session(limits.with_defaults(host))
+        return self._open_session(limits.with_defaults(host))
 
     async def clean(self) -> None:
-        """At start: end steps of a dead daemon, and forget them."""
+        """Kill the steps of a dead daemon and remove their files. Call it at start."""
         await self._held.end_left()
         for bundle in list(self._steps.iterdir()) if self._steps.exists() else ():
             await self._runtime.delete(bundle.name)
@@ -120,7 +120,7 @@ class BuildExecutor:
             await self._workers.run(hide_below, folder)
 
     @asynccontextmanager
-    async def _session(self, host: HostSettings) -> AsyncIterator[StepSession]:
+    async def _open_session(self, host: HostSettings) -> AsyncIterator[StepSession]:
         make = self._userns.make_netns if self._userns else None
         network = BuildNetwork(self._networks, host, self._find_process, make)
         try:
@@ -131,9 +131,10 @@ class BuildExecutor:
     async def run(
         self, step: ExecStep, host: HostSettings, network: BuildNetwork, output: OnOutput
     ) -> int:
-        host = _with_own(host, step.own)
+        """Run one program to its end, and return its exit code."""
+        host = _add_own(host, step.own)
         joined = await network.join(step.network)
-        async with self._bundle(step) as (bundle, shown):
+        async with self._reserve_bundle(step) as (bundle, shown):
             await self._workers.run(self.write_bundle, bundle, shown, host, network, joined)
             program = self._program(group=self._place(step.id, host.CgroupParent))
             return await self._run(program, bundle, shown, output)
@@ -142,19 +143,20 @@ class BuildExecutor:
     async def hold(
         self, step: ExecStep, host: HostSettings, network: BuildNetwork
     ) -> AsyncIterator[HeldContainer]:
+        """Prepare a container for several programs; kill them when the context is left."""
         joined = await network.join(step.network)
-        async with self._bundle(step) as (bundle, shown):
+        async with self._reserve_bundle(step) as (bundle, shown):
             bundles = _Bundles(self, bundle, host, network, joined)
             cgroup = self._place(step.id, host.CgroupParent)
-            container = Container(self._held, bundles, shown, cgroup)
+            container = MonitoredContainer(self._held, bundles, shown, cgroup)
             try:
                 yield container
             finally:
                 await shielded(container.close, what="a client's container")
 
     @asynccontextmanager
-    async def _bundle(self, step: ExecStep) -> AsyncIterator[tuple[Path, ExecStep]]:
-        """The folder, which isn't there yet, and the step as its container sees its files."""
+    async def _reserve_bundle(self, step: ExecStep) -> AsyncIterator[tuple[Path, ExecStep]]:
+        """Yield the bundle's future path, and the step with the paths that its container sees."""
         bundle = self._steps / step.id
         try:
             if self._shown is not None:
@@ -176,22 +178,23 @@ class BuildExecutor:
         step: ExecStep,
         host: HostSettings,
         network: BuildNetwork,
-        joined: Joined,
+        joined: StepNetwork,
     ) -> None:
+        """Write config.json and the files for /etc into a new bundle directory. Blocks."""
         self._hierarchies.complete()
         bundle.mkdir(parents=True, mode=0o711)
         mounts = []
-        for name, text in network.etc_files(joined, _hostname(step), host).items():
+        for name, text in network.etc_files(joined, _choose_hostname(step), host).items():
             path = bundle / name
             path.write_text(text)
             path.chmod(0o644)
             if self._userns:
                 os.chown(path, *self._userns.ids.root)
             mounts.append(SpecMount("bind", str(path), f"/etc/{name}", _BIND))
-        mounts += [_spec_mount(mount) for mount in step.mounts]
+        mounts += [_convert_mount(mount) for mount in step.mounts]
         if self._userns:
             mounts = [*with_locked_options(mounts)]
-        spec = build_spec(self._spec_input(step, host, joined, tuple(mounts)))
+        spec = build_spec(self._make_spec_input(step, host, joined, tuple(mounts)))
         config = bundle / "config.json"
         config.write_bytes(msgspec.json.encode(spec))
         if self._runtime.name == "crun":
@@ -199,15 +202,15 @@ class BuildExecutor:
         config.chmod(0o600)  # its environment may hold secrets
 
     def describe_process(
-        self, step: ExecStep, host: HostSettings, joined: Joined
+        self, step: ExecStep, host: HostSettings, joined: StepNetwork
     ) -> dict[str, Any]:
-        return build_process(self._spec_input(step, host, joined, ()))
+        return build_process(self._make_spec_input(step, host, joined, ()))
 
-    def _spec_input(
-        self, step: ExecStep, host: HostSettings, joined: Joined, mounts: tuple[SpecMount, ...]
+    def _make_spec_input(
+        self, step: ExecStep, host: HostSettings, joined: StepNetwork, mounts: tuple[SpecMount, ...]
     ) -> SpecInput:
         user = resolve_user(step.rootfs, step.user)
-        hostname = _hostname(step)
+        hostname = _choose_hostname(step)
         env = {"HOME": user.home, "HOSTNAME": hostname, **step.env}
         return SpecInput(
             host=host,
@@ -232,12 +235,12 @@ class BuildExecutor:
             apparmor=apparmor.apply(
                 None, privileged=host.Privileged, supported=self._facts.apparmor
             ),
-            seccomp=None if host.Privileged else self._default_seccomp(host),
+            seccomp=None if host.Privileged else self._resolve_seccomp(host),
             # a user namespace can't have nodes of its own
-            devices=insecure_devices() if host.Privileged and not self._userns else (),
+            devices=list_insecure_devices() if host.Privileged and not self._userns else (),
         )
 
-    def _default_seccomp(self, host: HostSettings) -> dict[str, Any]:
+    def _resolve_seccomp(self, host: HostSettings) -> dict[str, Any]:
         return seccomp.resolve(
             seccomp.default_profile(),
             machine=self._facts.machine,
@@ -268,7 +271,7 @@ class BuildExecutor:
             )
         finally:
             os.close(null)
-        following = Following(process, output, step.talk)
+        following = OutputPump(process, output, step.talk)
         try:
             code = await following.end()
         except BaseException:
@@ -281,7 +284,7 @@ class BuildExecutor:
         return code if code >= 0 else 128 - code
 
     async def _kill(self, process: Process, identifier: str) -> None:
-        """The container first: it isn't the runtime's child once that is gone."""
+        """Kill the container, then the runtime: the container would outlive the runtime."""
         await self._runtime.delete(identifier)
         with suppress(ProcessLookupError):
             process.kill()
@@ -290,7 +293,7 @@ class BuildExecutor:
         await self._runtime.delete(identifier)
 
 
-def _with_own(host: HostSettings, own: OwnSettings | None) -> HostSettings:
+def _add_own(host: HostSettings, own: OwnSettings | None) -> HostSettings:
     """Add the settings of one step to the build's, whose limits win. Raises InvalidArgument."""
     if own is None:
         return host
@@ -306,11 +309,11 @@ def _with_own(host: HostSettings, own: OwnSettings | None) -> HostSettings:
     )
 
 
-def _hostname(step: ExecStep) -> str:
+def _choose_hostname(step: ExecStep) -> str:
     return step.hostname or short(step.id)
 
 
-def _spec_mount(mount: StepMount) -> SpecMount:
+def _convert_mount(mount: StepMount) -> SpecMount:
     options = [*(("ro",) if mount.readonly else ()), *(_GUARDED if mount.guarded else ())]
     if mount.source is None:
         size = (f"size={mount.size_bytes}",) if mount.size_bytes else ()
@@ -343,13 +346,13 @@ class _Bundles:
     folder: Path
     host: HostSettings
     network: BuildNetwork
-    joined: Joined
+    joined: StepNetwork
 
     def write(self, step: ExecStep) -> Path:
         shutil.rmtree(self.folder, ignore_errors=True)  # of a program that couldn't be started
-        host = _with_own(self.host, step.own)
+        host = _add_own(self.host, step.own)
         self.executor.write_bundle(self.folder, step, host, self.network, self.joined)
         return self.folder
 
     def describe_process(self, step: ExecStep) -> dict[str, Any]:
-        return self.executor.describe_process(step, _with_own(self.host, step.own), self.joined)
+        return self.executor.describe_process(step, _add_own(self.host, step.own), self.joined)

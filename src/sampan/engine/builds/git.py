@@ -39,7 +39,7 @@ _STORE, _CONFIG = "credentials", ".gitconfig"  # by this name old versions of gi
 _SHARED_SCOPES = ("https://github.com/", "https://www.github.com/")
 
 
-class GitMissing(Unsupported):
+class BuildNeedsGit(Unsupported):
     def __init__(self) -> None:
         super().__init__(
             "git repositories as build sources need the git program, which is not installed on "
@@ -79,7 +79,7 @@ class GitClones:
         self._lent = lent
 
     async def clone(self, url: GitUrl, *, keep_git_dir: bool = False, checksum: str = "") -> Path:
-        """The directory that `url` means, with the files of its commit.
+        """Check out the commit that `url` means, and return the requested directory.
 
         Raises GitMissing, NoAgent, CloneFailed, WrongCommit, SubdirMissing.
         """
@@ -97,14 +97,16 @@ class GitClones:
         if url.by_commit and url.ref not in {"", url.commit}:
             await git.run("update-ref", f"{_BRANCHES}{url.ref.removeprefix(_BRANCHES)}", commit)
         if url.submodules and (repository / ".gitmodules").is_file():
-            await git.shallow("submodule", "--quiet", "update", "--init", "--recursive", last=())
+            await git.run_shallow(
+                "submodule", "--quiet", "update", "--init", "--recursive", last=()
+            )
         time_s = int(await git.run("log", "-1", "--format=%ct")) if url.commit_times else None
         if url.keep_git_dir is not None:
             keep_git_dir = url.keep_git_dir
         return await self._workers.run(_finish, repository, url.subdir, keep_git_dir, time_s)
 
     async def find_commit(self, url: GitUrl) -> str:
-        """That `url` means now, without its files. Raises as `clone`."""
+        """Return the commit that `url` means now, without fetching files. Raises as `clone`."""
         if url.commit:
             return url.commit
         repository = self._scratch / f"git-{random_id()[:12]}" / "tree"
@@ -122,7 +124,7 @@ class GitClones:
         return commit
 
     async def _begin(self, repository: Path, remote: str) -> tuple["_Git", str]:
-        """The program with its credentials, and the address without them."""
+        """Write the credentials; return a git that uses them, and the address without them."""
         home = repository.parent
         agent = None
         if _is_ssh(remote):
@@ -145,12 +147,14 @@ class GitClones:
         return _Git(program, remote), remote
 
     async def _fetch(self, git: "_Git", ref: str) -> None:
-        """Of a branch and a tag with one name take the branch."""
+        """Fetch and check out `ref`; of a branch and a tag with one name take the branch."""
         is_name = ref and not is_commit(ref) and not ref.startswith("refs/")
         names = [f"{_BRANCHES}{ref}", ref] if is_name else [ref or "HEAD"]
         while names:
             try:
-                await git.shallow("fetch", "--quiet", "--no-tags", last=("origin", names.pop(0)))
+                await git.run_shallow(
+                    "fetch", "--quiet", "--no-tags", last=("origin", names.pop(0))
+                )
                 ref = "FETCH_HEAD"
                 break
             except CloneFailed as error:
@@ -167,8 +171,8 @@ class _Git:
         self._git = program
         self._remote = remote
 
-    async def shallow(self, *arguments: str, last: tuple[str, ...]) -> None:
-        """Without history, where the server can do that (plain files over HTTP can't)."""
+    async def run_shallow(self, *arguments: str, last: tuple[str, ...]) -> None:
+        """Run git with depth 1, or without if the server can't do that (plain files over HTTP)."""
         try:
             await self.run(*arguments, *_SHALLOW, *last)
         except CloneFailed as error:
@@ -177,11 +181,11 @@ class _Git:
             await self.run(*arguments, *last)
 
     async def run(self, *arguments: str) -> str:
-        """Standard output. Raises CloneFailed with what git says."""
+        """Run git and return its standard output. Raises CloneFailed with git's words."""
         try:
             return await self._git.run(*arguments)
         except ProgramMissing as error:
-            raise GitMissing from error
+            raise BuildNeedsGit from error
         except GitFailed as error:
             raise CloneFailed(self._remote, error.message) from error
 
@@ -191,7 +195,7 @@ def _is_ssh(remote: str) -> bool:
 
 
 def _split_credentials(remote: str) -> tuple[str, str]:
-    """The address without them, and what git's credential store has of them."""
+    """Return the address without its password, and the line for git's credential store."""
     parts = urlsplit(remote)
     user, at, host = parts.netloc.rpartition("@")
     if parts.scheme not in {"http", "https"} or not at:
@@ -200,7 +204,7 @@ def _split_credentials(remote: str) -> tuple[str, str]:
 
 
 def _write_credentials(home: Path, remote: str, own: str, authorization: str) -> None:
-    """Below the build's scratch directory, which is root's alone."""
+    """Write git's credential store and configuration into `home`, for root alone."""
     config = ""
     if authorization:
         scope = next((one for one in _SHARED_SCOPES if remote.startswith(one)), remote)
@@ -212,13 +216,13 @@ def _write_credentials(home: Path, remote: str, own: str, authorization: str) ->
 
 
 def _quote(text: str) -> str:
-    """As git's configuration files have it."""
+    """Quote a value for git's configuration files."""
     escaped = text.replace("\\", "\\\\").replace('"', '\\"')
     return f'"{escaped}"'
 
 
 def _finish(repository: Path, subdir: str, keep_git_dir: bool, time_s: int | None = None) -> Path:
-    """Return the folder that is asked for; `time_s` becomes the time of all files."""
+    """Remove `.git` unless it's kept, set all times to `time_s`, and return the folder `subdir`."""
     if not keep_git_dir:
         for folder, names, files in os.walk(repository):
             if ".git" in names:

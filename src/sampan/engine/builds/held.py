@@ -1,4 +1,4 @@
-"""Containers for several programs, each with somebody who talks to it (executor.HeldContainer).
+"""Containers for several programs, each with its own streams (executor.HeldContainer).
 
     <exec root>/build/tasks/<id>/    the folder of its monitor, see runtime/monitor/main.py
 
@@ -35,15 +35,15 @@ class ContainerEnded(Conflict):
         super().__init__("the container's first program has ended")
 
 
-class Bundles(Protocol):
-    """What a container is made of; both methods block."""
+class BundleWriter(Protocol):
+    """Writes the runtime's files for a container. Both methods block."""
 
     def write(self, step: ExecStep) -> Path:
-        """The bundle's folder, made anew."""
+        """Write the bundle anew, and return its folder."""
         ...
 
     def describe_process(self, step: ExecStep) -> dict[str, Any]:
-        """OCI's process object, for one more program."""
+        """Return OCI's process object for one more program."""
         ...
 
 
@@ -57,7 +57,7 @@ class HeldTasks:
     root: Path
 
     def spec(self, identifier: str, bundle: Path, **more: Any) -> TaskSpec:
-        """Any: fields of TaskSpec."""
+        """Return a task's spec; `more` are further fields of it."""
         return TaskSpec(
             id=identifier,
             bundle=bundle,
@@ -68,7 +68,7 @@ class HeldTasks:
         )
 
     async def end_left(self) -> None:
-        """At start: containers of a dead daemon."""
+        """End the containers that a dead daemon left. Call it at start."""
         for folder in list(self.root.iterdir()) if self.root.exists() else ():
             spec = self.spec(folder.name, folder / "bundle")
             found = await self.tasks.adopt(folder.name, spec)
@@ -78,10 +78,10 @@ class HeldTasks:
                 await self.tasks.discard(spec)
 
 
-class Container:
-    """See executor.HeldContainer. `step` is what all its programs share."""
+class MonitoredContainer:
+    """See executor.HeldContainer. `step` has the settings that its programs share."""
 
-    def __init__(self, held: HeldTasks, bundles: Bundles, step: ExecStep, cgroup: str) -> None:
+    def __init__(self, held: HeldTasks, bundles: BundleWriter, step: ExecStep, cgroup: str) -> None:
         self._held = held
         self._bundles = bundles
         self._step = step
@@ -110,6 +110,7 @@ class Container:
         return await self._join(self._task, step, stdin=stdin)
 
     async def _begin(self, step: ExecStep, *, stdin: bool) -> HeldProgram:
+        """Start the container's first program, as a task."""
         bundle = await self._held.workers.run(self._bundles.write, step)
         spec = self._held.spec(
             step.id,
@@ -133,10 +134,10 @@ class Container:
             self._ended = True
             return code
 
-        return _Program(stream, task, self._unless_closed(wait), terminal=step.terminal)
+        return _Program(stream, task, self._guard_wait(wait), terminal=step.terminal)
 
-    def _unless_closed(self, wait: Callable[[], Awaitable[int]]) -> Callable[[], Awaitable[int]]:
-        """What was ended with its container has no exit code of its own."""
+    def _guard_wait(self, wait: Callable[[], Awaitable[int]]) -> Callable[[], Awaitable[int]]:
+        """Wrap `wait` so that it raises Cancelled if the container was closed meanwhile."""
 
         async def wait_for_it() -> int:
             code = await wait()
@@ -147,6 +148,7 @@ class Container:
         return wait_for_it
 
     async def _join(self, task: Task, step: ExecStep, *, stdin: bool) -> HeldProgram:
+        """Start a further program, as an exec."""
         process = await self._held.workers.run(self._bundles.describe_process, step)
         spec = ExecSpec(
             id=random_id(),
@@ -159,7 +161,7 @@ class Container:
             exec_task = await task.exec(spec)
         except (MonitorGone, FileNotFoundError):
             raise ContainerEnded from None
-        wait = self._unless_closed(exec_task.wait)
+        wait = self._guard_wait(exec_task.wait)
         return _Program(exec_task.stream, exec_task, wait, terminal=step.terminal)
 
     async def close(self) -> None:
@@ -171,7 +173,7 @@ class Container:
 
 
 class _Handle(Protocol):
-    """What a task and an exec have in common."""
+    """The common part of a task and an exec."""
 
     async def resize(self, rows: int, columns: int) -> None: ...
     async def kill(self, number: int) -> None: ...

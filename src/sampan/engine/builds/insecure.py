@@ -23,16 +23,16 @@ _SPARE_LOOPS = 8  # from the first free one on
 _LOOP_CTL_GET_FREE = 0x4C82  # linux/loop.h
 
 
-def insecure_devices() -> tuple[Device, ...]:
-    """Asks the kernel which loop device is free."""
+def list_insecure_devices() -> tuple[Device, ...]:
+    """Return the nodes for a privileged step, with loop devices up to a few free ones."""
     loops = range(_find_free_loop() + _SPARE_LOOPS)
     return (
-        *(_node(path, "c", major, minor) for path, major, minor in _MISC),
-        *(_node(f"/dev/loop{number}", "b", _LOOP_MAJOR, number) for number in loops),
+        *(_make_node(path, "c", major, minor) for path, major, minor in _MISC),
+        *(_make_node(f"/dev/loop{number}", "b", _LOOP_MAJOR, number) for number in loops),
     )
 
 
-def _node(path: str, kind: str, major: int, minor: int) -> Device:
+def _make_node(path: str, kind: str, major: int, minor: int) -> Device:
     return Device(path=path, kind=kind, major=major, minor=minor, mode=0o666, uid=0, gid=0)
 
 

@@ -1,4 +1,4 @@
-"""How clients say what layers are to look like, for images and for build caches.
+"""The options that choose the compression of layers, for images and for build caches.
 
     compression=gzip|zstd|uncompressed      of layers that are made here; others stay as they are
     force-compression=true                  of all
@@ -27,7 +27,7 @@ class BadForm(InvalidArgument):
 
 
 def parse_form(options: Mapping[str, str], *, is_oci: bool = True) -> Form:
-    """`is_oci`: whether the types are to be OCI's. Raises BadForm."""
+    """Parse the compression options; `is_oci` chooses OCI's media types. Raises BadForm."""
     name = options.get("compression", "gzip")
     compression = COMPRESSIONS.get(name)
     if compression is None:

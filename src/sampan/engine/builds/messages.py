@@ -16,7 +16,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 
 from sampan.builder import progress
 from sampan.engine.builds.backpressure import ReaderPace
-from sampan.engine.builds.rendering import Message, Renderer, failure
+from sampan.engine.builds.rendering import EventRenderer, Message, make_error_message
 from sampan.engine.images.reporting import StorageFailed
 from sampan.errors import Internal, SampanError
 from sampan.lib.tasks import read_while
@@ -26,15 +26,15 @@ log = logging.getLogger(__name__)
 _UNREAD_BYTES = 256 << 10  # then programs wait before they write more
 _HELD_BACK_BYTES = 8 << 20  # of a stage whose turn has not come: then its oldest output is dropped
 _KEPT_MESSAGES = 10_000  # of a quiet build
-_LEFT_OUT = progress.Notice("[some output was left out]\n")
+_LEFT_OUT = progress.UserNotice("[some output was left out]\n")
 _EVENT_BYTES = 256  # what an event counts beside its output
 
 
-class Messages:
-    """See progress.BuildEmit. With `quiet`, events are kept back until something fails."""
+class ClassicProgress:
+    """See progress.BuildEmit. With `quiet`, events are only shown if the build fails."""
 
     def __init__(self, *, quiet: bool) -> None:
-        self._renderer = Renderer()
+        self._renderer = EventRenderer()
         self._quiet = quiet
         self._kept: deque[Message] = deque(maxlen=_KEPT_MESSAGES)
         self._items: deque[Message] = deque()
@@ -57,9 +57,9 @@ class Messages:
             stage.begin_turn()
         return stage
 
-    def tell(self, renderer: Renderer, event: progress.Event) -> None:
+    def tell(self, renderer: EventRenderer, event: progress.Event) -> None:
         """Render an event for the reader; programs' output is left out while it has stalled."""
-        if isinstance(event, progress.Output):
+        if isinstance(event, progress.ProgramOutput):
             was_leaving_out, self._is_leaving_out = self._is_leaving_out, self._pace.is_stalled
             if self._is_leaving_out:
                 if was_leaving_out:
@@ -72,7 +72,7 @@ class Messages:
                 self.put(message)
 
     def stage_ended(self) -> None:
-        """Of some stage: whose turn is it now?"""
+        """Give the turn to the first stage that hasn't ended."""
         while self._stages and self._stages[0].ended:
             self._stages.popleft()
             if self._stages:
@@ -82,13 +82,13 @@ class Messages:
         await self._pace.wait_while(lambda: self._unread_bytes > _UNREAD_BYTES)
 
     def put(self, message: Message) -> None:
-        """Past `quiet`."""
+        """Queue an object for the reader, even of a quiet build."""
         self._items.append(message)
         self._unread_bytes += _weigh(message)
         self._changed.set()
 
     def fail(self, error: SampanError) -> None:
-        """What was kept back helps to understand the failure."""
+        """Queue the held-back output of the failed stage, and then the failure."""
         for stage in self._stages:
             if stage.failed:
                 stage.begin_turn()
@@ -96,11 +96,11 @@ class Messages:
             if "stream" in message:
                 self.put(message)
         self._kept.clear()
-        self.put(failure(error))
+        self.put(make_error_message(error))
 
     @property
     def has_begun(self) -> bool:
-        """Whether a failure can no longer become an HTTP status."""
+        """Return whether a failure can no longer become an HTTP status."""
         there = self._begun or self._items or self._kept
         return bool(there) or any(stage.waits for stage in self._stages)
 
@@ -109,6 +109,7 @@ class Messages:
         self._changed.set()
 
     async def items(self) -> AsyncIterator[Message]:
+        """Yield the queued objects until the build ends."""
         while True:
             while self._items:
                 self._begun = True
@@ -124,9 +125,9 @@ class Messages:
 class StageMessages:
     """See progress.Emit: the events of one stage, in their turn."""
 
-    def __init__(self, owner: Messages) -> None:
+    def __init__(self, owner: ClassicProgress) -> None:
         self._owner = owner
-        self._renderer = Renderer()
+        self._renderer = EventRenderer()
         self._held: deque[progress.Event] = deque()
         self._held_bytes = 0
         self._has_turn = False
@@ -147,7 +148,7 @@ class StageMessages:
 
     @property
     def waits(self) -> bool:
-        """Has something to tell of a failure."""
+        """Return whether the stage has failed and still holds events back."""
         return self.failed and bool(self._held)
 
     async def ready(self) -> None:
@@ -156,20 +157,21 @@ class StageMessages:
 
     def _hold_back(self, event: progress.Event) -> None:
         self._held.append(event)
-        if isinstance(event, progress.Output):
+        if isinstance(event, progress.ProgramOutput):
             self._held_bytes += _EVENT_BYTES + len(event.data)
         if self._held_bytes <= _HELD_BACK_BYTES:
             return
         earlier: list[progress.Event] = []
         while self._held_bytes > _HELD_BACK_BYTES // 2:
             oldest = self._held.popleft()
-            if isinstance(oldest, progress.Output):
+            if isinstance(oldest, progress.ProgramOutput):
                 self._held_bytes -= _EVENT_BYTES + len(oldest.data)
             elif oldest is not _LEFT_OUT:
                 earlier.append(oldest)
         self._held.extendleft([_LEFT_OUT, *reversed(earlier)])
 
     def begin_turn(self) -> None:
+        """Pass the held-back events on, and all later ones at once."""
         self._has_turn = True
         while self._held:
             self._owner.tell(self._renderer, self._held.popleft())
@@ -180,14 +182,14 @@ def _weigh(message: Message) -> int:
 
 
 def read_build(
-    work: Callable[[Messages], Awaitable[None]], *, quiet: bool
+    work: Callable[[ClassicProgress], Awaitable[None]], *, quiet: bool
 ) -> AsyncGenerator[Message, None]:
-    """Run `work` while its messages are read. Raises what came before the first message."""
-    messages = Messages(quiet=quiet)
+    """Run `work` and yield its messages. A failure before the first message is raised."""
+    messages = ClassicProgress(quiet=quiet)
 
     async def run() -> None:
         try:
-            await _in_kinds(work(messages))
+            await _convert_failures(work(messages))
         except SampanError as error:
             if not messages.has_begun:
                 raise
@@ -196,8 +198,8 @@ def read_build(
     return read_while(run, messages.items(), messages.end)
 
 
-async def _in_kinds(work: Awaitable[None]) -> None:
-    """Failures of the disk, and mistakes of ours, as kinds that a client can be told."""
+async def _convert_failures(work: Awaitable[None]) -> None:
+    """Await `work`; convert disk failures and bugs to errors that a client can be shown."""
     try:
         await work
     except SampanError:

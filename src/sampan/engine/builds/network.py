@@ -40,7 +40,7 @@ FindProcess = Callable[[str], int]  # of a running container, by its name
 
 
 def make_finder(registry: ContainerRegistry) -> FindProcess:
-    """Raises NoSuchContainer, TargetNotRunning."""
+    """Return a function that finds a running container's pid, or raises NotFound or Conflict."""
 
     def find(name: str) -> int:
         return running_target(registry, name, "network").state.pid
@@ -49,8 +49,8 @@ def make_finder(registry: ContainerRegistry) -> FindProcess:
 
 
 @dataclass(frozen=True, slots=True)
-class Joined:
-    """`namespace` is a path, or "host"; `files` are those of /etc that are another container's."""
+class StepNetwork:
+    """`namespace` is a path, or "host"; `files` are another container's files in /etc."""
 
     namespace: str
     addresses: tuple[str, ...] = ()
@@ -59,7 +59,7 @@ class Joined:
 
 
 class BuildNetwork:
-    """Not shared between builds. `close` gives everything back. `make`: see NetworkService."""
+    """The network of one build. `make` creates its namespace; `close` removes it."""
 
     def __init__(
         self,
@@ -73,20 +73,20 @@ class BuildNetwork:
         self._find_process = find_process
         self._mode = BRIDGE if host.NetworkMode in {"", "default"} else host.NetworkMode
         self._sandbox_id = random_id()
-        self._joined: Joined | None = None
+        self._joined: StepNetwork | None = None
         self._begun = False
         self._lock = asyncio.Lock()
 
-    async def join(self, own: str = "") -> Joined:
-        """`own` is "none" or "host" for a step that is not in the build's network.
+    async def join(self, own: str = "") -> StepNetwork:
+        """Return the network of a step; the first call makes the sandbox that all steps share.
 
-        Raises NoSuchNetwork, and what `find_process` does. Steps that come at the same time share
-        one sandbox.
+        `own` is "none" or "host" for a step outside the build's network. Raises NoSuchNetwork, and
+        the failures of `find_process`.
         """
         if own == HOST:
-            return Joined(HOST)
+            return StepNetwork(HOST)
         if own == NONE:
-            return Joined("")  # the runtime makes a namespace of the step's own: loopback only
+            return StepNetwork("")  # the runtime makes a namespace of the step's own: loopback only
         async with self._lock:
             if self._joined is None:
                 self._joined = await self._join()
@@ -98,8 +98,8 @@ class BuildNetwork:
                 lambda: self._networks.destroy_sandbox(self._sandbox_id), what="build sandbox"
             )
 
-    def etc_files(self, joined: Joined, hostname: str, host: HostSettings) -> dict[str, str]:
-        """hostname, hosts and resolv.conf of a step with its own `host`, by name."""
+    def etc_files(self, joined: StepNetwork, hostname: str, host: HostSettings) -> dict[str, str]:
+        """Return the texts of hostname, hosts and resolv.conf for a step, by name."""
         extra = resolve_extra_hosts(host.ExtraHosts or (), self._networks.host_gateways)
         if joined.namespace == HOST:
             hosts = _HOST_HOSTS.read_text(errors="replace") if _HOST_HOSTS.exists() else ""
@@ -115,14 +115,14 @@ class BuildNetwork:
             **joined.files,
         }
 
-    async def _join(self) -> Joined:
+    async def _join(self) -> StepNetwork:
         if self._mode == HOST:
-            return Joined(HOST)
+            return StepNetwork(HOST)
         if self._mode.startswith(_SHARED):
             process = self._find_process(self._mode.removeprefix(_SHARED))
             root = Path(f"/proc/{process}/root")
             shared = {name: _read_beneath(root, f"etc/{name}") for name in _SHARED_FILES}
-            return Joined(f"/proc/{process}/ns/net", files=shared)
+            return StepNetwork(f"/proc/{process}/ns/net", files=shared)
         network = None
         try:
             if self._mode != NONE:
@@ -133,16 +133,16 @@ class BuildNetwork:
         self._begun = True
         path = await self._networks.create_sandbox(self._sandbox_id, make=self._make)
         if network is None:
-            return Joined(str(path))
+            return StepNetwork(str(path))
         name = f"build-{short(self._sandbox_id)}"
         request = EndpointRequest(network.id)
         endpoint = await self._networks.join(self._sandbox_id, name, request)
         addresses = tuple(text for text in (endpoint.ipv4, endpoint.ipv6) if text)
-        return Joined(str(path), addresses, network.user_defined)
+        return StepNetwork(str(path), addresses, network.user_defined)
 
 
 def _read_beneath(root: Path, path: str) -> str:
-    """A container may have put anything there: what isn't a file counts as an empty one."""
+    """Read a container's file; anything but a regular file counts as empty."""
     try:
         found = open_beneath(root, path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:

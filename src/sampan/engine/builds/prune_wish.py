@@ -1,4 +1,4 @@
-"""What of the build cache is to go. Configurations hold such wishes, too."""
+"""The selection of build cache records to remove, of a request or of the configuration."""
 
 from sampan.lib.dataclass import dataclass, field
 from sampan.wire.filters import Filters
@@ -17,6 +17,7 @@ class PruneWish:
     min_free_bytes: int = 0
 
     def kept_bytes(self, total_bytes: int, free_bytes: int) -> int:
+        """Return the size to which the cache is to shrink; 0 if all matching records are to go."""
         if not (self.reserved_bytes or self.max_used_bytes or self.min_free_bytes):
             return 0
         kept = self.max_used_bytes

@@ -1,4 +1,4 @@
-"""What builds fetch from elsewhere: ADD of a URL or a repository, and `remote` contexts.
+"""Downloads of builds: ADD of a URL or a repository, and remote contexts.
 
 Repositories are git.py's. A URL is a plain GET (lib/webget.py), with no credentials but those
 in it and those that the build's client lends. A file goes to the build's scratch directory and away
@@ -35,7 +35,7 @@ class RemoteFailed(Unavailable):
         super().__init__(hide_credentials(f'Get "{url}": {reason}'))
 
 
-class BadRemote(InvalidArgument):
+class BadRemoteContext(InvalidArgument):
     def __init__(self, url: str) -> None:
         shown = hide_credentials(url)
         super().__init__(f"unable to prepare context: {shown} is neither a URL nor a repository")
@@ -47,7 +47,7 @@ class NoFileName(InvalidArgument):
 
 
 class UrlDownloader:
-    """See fetched.Downloader; one per build, with what its client lends."""
+    """See fetched.Downloader. Each build has one, with its client's secrets and policy."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class UrlDownloader:
             raise NoFileName(url)
         path = self._scratch / f"download-{random_id()[:12]}"
         modified = await self._fetch_allowed(url, path)
-        return Downloaded(path, name, path.stat().st_size, _mtime_ns(modified))
+        return Downloaded(path, name, path.stat().st_size, _parse_time_ns(modified))
 
     async def clone(self, url: GitUrl, *, keep_git_dir: bool, checksum: str) -> Path:
         learned: list[str] = []
@@ -84,18 +84,20 @@ class UrlDownloader:
         return await self._clones.clone(url, keep_git_dir=keep_git_dir, checksum=checksum)
 
     async def context(self, url: str, *, keep_git_dir: bool = False) -> Path:
-        """A remote context: the directory of a repository, or a file (a tar, a Dockerfile)."""
+        """Fetch a remote context; return a repository's directory, or a file (tar or
+        Dockerfile).
+        """
         git = parse_git_url(url)
         if git is not None:
             return await self.clone(git, keep_git_dir=keep_git_dir, checksum="")
         if not url.startswith(("http://", "https://")):
-            raise BadRemote(url)
+            raise BadRemoteContext(url)
         path = self._scratch / f"context-{random_id()[:12]}"
         await self._fetch_allowed(url, path)
         return path
 
     async def _fetch_allowed(self, url: str, path: Path) -> str:
-        """As `_fetch`. Raises SourceDenied."""
+        """Download as `_fetch` does, if the policy allows it. Raises SourceDenied."""
         if self._policy is None:
             return await self._fetch(url, path)
         fetched: list[str] = []
@@ -108,7 +110,7 @@ class UrlDownloader:
         return fetched[-1] if fetched else await self._fetch(url, path)
 
     async def _fetch(self, url: str, path: Path) -> str:
-        """Returns Last-Modified. Raises RemoteFailed."""
+        """Download a URL to `path`, and return its Last-Modified header. Raises RemoteFailed."""
         authorization = await find_web_authorization(self._lent.secrets, url)
         limits = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=READ_S)
         try:
@@ -123,7 +125,7 @@ class UrlDownloader:
             raise RemoteFailed(url, reason_of(error)) from error
 
 
-def _mtime_ns(modified: str) -> int:
+def _parse_time_ns(modified: str) -> int:
     try:
         return int(parsedate_to_datetime(modified).timestamp()) * 1_000_000_000
     except ValueError:

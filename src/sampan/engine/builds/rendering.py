@@ -1,7 +1,7 @@
-"""Typed build events to the classic protocol's JSON objects, which clients parse and print.
+r"""Renders build events as the classic protocol's JSON objects, which clients parse and print.
 
-    {"stream": "Step 1/4 : FROM busybox\\n"}      {"stream": " ---> Using cache\\n"}
-    {"stream": " ---> Running in 1f2b8edef8c5\\n"}   {"aux": {"ID": "sha256:..."}}
+    {"stream": "Step 1/4 : FROM busybox\n"}      {"stream": " ---> Using cache\n"}
+    {"stream": " ---> Running in 1f2b8edef8c5\n"}   {"aux": {"ID": "sha256:..."}}
     {"errorDetail": {"code": 9, "message": "..."}, "error": "..."}
 
 Standard error comes in red. Texts are moby's (v28 builder/dockerfile), among them the odd plural of
@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from sampan.builder import progress
-from sampan.builder.ops.exec import CommandFailed
+from sampan.builder.ops.exec import RunFailed
 from sampan.errors import SampanError
 from sampan.lib.ids import short
 
@@ -22,8 +22,8 @@ Message = dict[str, Any]
 _RED, _PLAIN = "\x1b[91m", "\x1b[0m"
 
 
-class Renderer:
-    """One build's. Program output may end within a character: the rest is kept for later."""
+class EventRenderer:
+    """Keeps the rest of a character that a piece of output ends within."""
 
     def __init__(self) -> None:
         make = codecs.getincrementaldecoder("utf-8")
@@ -31,8 +31,8 @@ class Renderer:
 
     def render(self, event: progress.Event) -> Iterator[Message]:
         match event:
-            case progress.Output():
-                yield from self._output(event)
+            case progress.ProgramOutput():
+                yield from self._render_output(event)
             case progress.Pulling():
                 yield dict(event.message)
             case progress.StageFinished():
@@ -40,15 +40,15 @@ class Renderer:
             case progress.CacheMissed() | progress.StepFailed():
                 return
             case _:
-                yield stream(_text(event))
+                yield make_stream_message(_render_text(event))
 
-    def _output(self, event: progress.Output) -> Iterator[Message]:
+    def _render_output(self, event: progress.ProgramOutput) -> Iterator[Message]:
         text = self._decoders[event.is_stderr].decode(event.data)
         if text:
-            yield stream(f"{_RED}{text}{_PLAIN}" if event.is_stderr else text)
+            yield make_stream_message(f"{_RED}{text}{_PLAIN}" if event.is_stderr else text)
 
 
-def _text(event: progress.Event) -> str:
+def _render_text(event: progress.Event) -> str:
     match event:
         case progress.StepStarted():
             return f"Step {event.number}/{event.total} : {event.text}\n"
@@ -65,19 +65,19 @@ def _text(event: progress.Event) -> str:
         case progress.LintFound():
             line = event.where.first_line
             return f"[Warning] {event.rule}: {event.message} (line {line})\n"
-        case progress.Notice():
+        case progress.UserNotice():
             return f"{_RED}{event.text}\n{_PLAIN}" if event.is_warning else event.text
         case _:
             return ""
 
 
-def stream(text: str) -> Message:
+def make_stream_message(text: str) -> Message:
     return {"stream": text}
 
 
-def failure(error: SampanError) -> Message:
-    """The last object of a failed build; a command's exit code becomes the client's."""
+def make_error_message(error: SampanError) -> Message:
+    """Return the last object of a failed build; a command's exit code becomes the client's."""
     detail: dict[str, Any] = {"message": error.message}
-    if isinstance(error, CommandFailed):
+    if isinstance(error, RunFailed):
         detail = {"code": error.code, **detail}
     return {"errorDetail": detail, "error": error.message}

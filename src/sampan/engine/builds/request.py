@@ -1,4 +1,4 @@
-"""POST /build's query, checked: what to build and how.
+"""The checked query of POST /build.
 
 Names are the API's (v1.51 ImageBuild). Switches are Docker's: everything but "", 0, no, false and
 none is on. Numbers that can't be read count as 0, JSON that can't be read is an error, both as
@@ -51,61 +51,63 @@ class BuildRequest:
 
 
 def is_true(text: str | None) -> bool:
-    """Of a switch among the build arguments."""
+    """Return whether a build argument is one of Go's words for true."""
     return BOOLEANS.get(text or "", False)
 
 
 def parse_build_query(query: Query, credentials: Mapping[str, Credentials]) -> BuildRequest:
-    """`credentials` are those of X-Registry-Config. Raises InvalidArgument, Unsupported."""
+    """Parse and check the query; `credentials` are those of X-Registry-Config. Raises
+    InvalidArgument, Unsupported.
+    """
     _refuse_unbuilt(query)
-    platform = _text(query, "platform")
+    platform = _get_text(query, "platform")
     return BuildRequest(
-        tags=_tags(query),
-        dockerfile=_text(query, "dockerfile"),
-        remote=_text(query, "remote"),
-        quiet=_switch(query, "q"),
-        use_cache=not _switch(query, "nocache"),
-        pull=_switch(query, "pull"),
-        squash=_switch(query, "squash"),
-        target=_text(query, "target"),
-        cache_from=tuple(_json(query, "cachefrom", "cache-from", list[str]) or ()),
+        tags=_parse_tags(query),
+        dockerfile=_get_text(query, "dockerfile"),
+        remote=_get_text(query, "remote"),
+        quiet=_is_on(query, "q"),
+        use_cache=not _is_on(query, "nocache"),
+        pull=_is_on(query, "pull"),
+        squash=_is_on(query, "squash"),
+        target=_get_text(query, "target"),
+        cache_from=tuple(_decode_json(query, "cachefrom", "cache-from", list[str]) or ()),
         platform=parse_platform(platform) if platform else None,
-        build_args=_json(query, "buildargs", "build args", dict[str, str | None]) or {},
-        labels=_json(query, "labels", "labels", dict[str, str]) or {},
-        host=_host(query),
+        build_args=_decode_json(query, "buildargs", "build args", dict[str, str | None]) or {},
+        labels=_decode_json(query, "labels", "labels", dict[str, str]) or {},
+        host=_parse_host(query),
         credentials=credentials,
     )
 
 
 def _refuse_unbuilt(query: Query) -> None:
-    isolation = _text(query, "isolation")
+    isolation = _get_text(query, "isolation")
     if isolation not in {"", "default"}:
         raise InvalidArgument(f'unsupported isolation: "{isolation}"')
-    if _json(query, "outputs", "outputs", list[dict[str, Any]]):
+    if _decode_json(query, "outputs", "outputs", list[dict[str, Any]]):
         raise InvalidArgument("exporting build results requires BuildKit")
     if any(query.get("securityopt", ())):
         raise InvalidArgument("security options are not supported on linux")
 
 
-def _host(query: Query) -> HostSettings:
-    ulimits = _json(query, "ulimits", "ulimit settings", list[Ulimit])
+def _parse_host(query: Query) -> HostSettings:
+    ulimits = _decode_json(query, "ulimits", "ulimit settings", list[Ulimit])
     return HostSettings(
-        NetworkMode=_text(query, "networkmode"),
+        NetworkMode=_get_text(query, "networkmode"),
         ExtraHosts=list(query.get("extrahosts", ())) or None,
-        ShmSize=_number(query, "shmsize"),
-        Memory=_number(query, "memory"),
-        MemorySwap=_number(query, "memswap"),
-        CpuShares=_number(query, "cpushares"),
-        CpuPeriod=_number(query, "cpuperiod"),
-        CpuQuota=_number(query, "cpuquota"),
-        CpusetCpus=_text(query, "cpusetcpus"),
-        CpusetMems=_text(query, "cpusetmems"),
-        CgroupParent=_text(query, "cgroupparent"),
+        ShmSize=_parse_number(query, "shmsize"),
+        Memory=_parse_number(query, "memory"),
+        MemorySwap=_parse_number(query, "memswap"),
+        CpuShares=_parse_number(query, "cpushares"),
+        CpuPeriod=_parse_number(query, "cpuperiod"),
+        CpuQuota=_parse_number(query, "cpuquota"),
+        CpusetCpus=_get_text(query, "cpusetcpus"),
+        CpusetMems=_get_text(query, "cpusetmems"),
+        CgroupParent=_get_text(query, "cgroupparent"),
         Ulimits=ulimits,
     )
 
 
-def _tags(query: Query) -> tuple[Reference, ...]:
+def _parse_tags(query: Query) -> tuple[Reference, ...]:
     found: dict[str, Reference] = {}
     for text in query.get("t", ()):
         if not text:
@@ -118,25 +120,25 @@ def _tags(query: Query) -> tuple[Reference, ...]:
     return tuple(found.values())
 
 
-def _text(query: Query, name: str) -> str:
+def _get_text(query: Query, name: str) -> str:
     values = query.get(name, ())
     return values[0] if values else ""
 
 
-def _switch(query: Query, name: str) -> bool:
-    return _text(query, name).strip().lower() not in _OFF
+def _is_on(query: Query, name: str) -> bool:
+    return _get_text(query, name).strip().lower() not in _OFF
 
 
-def _number(query: Query, name: str) -> int:
+def _parse_number(query: Query, name: str) -> int:
     try:
-        return int(_text(query, name))
+        return int(_get_text(query, name))
     except ValueError:
         return 0
 
 
-def _json(query: Query, name: str, what: str, kind: Any) -> Any:
-    """None when absent or null. Any: the type is the caller's."""
-    text = _text(query, name)
+def _decode_json(query: Query, name: str, what: str, kind: Any) -> Any:
+    """Decode a parameter's JSON as `kind`; return None if it is absent or null."""
+    text = _get_text(query, name)
     if not text:
         return None
     try:

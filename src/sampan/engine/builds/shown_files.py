@@ -1,4 +1,4 @@
-"""What a build step with a user namespace sees of this machine: its root, and sources of mounts.
+"""Mounts that let a step in a user namespace reach its root and the sources of its mounts.
 
     <exec root>/build/shown/<step>/   root, 0, 1, ...: mount points, nothing else
 
@@ -17,22 +17,24 @@ from sampan.linux.userns import UserNamespace
 
 
 class ShownFiles:
-    """All methods block."""
+    """Makes and removes the mounts of steps. All methods block."""
 
     def __init__(self, root: Path, userns: UserNamespace) -> None:
         self._root = root
         self._userns = userns
 
     def show(self, step: ExecStep) -> ExecStep:
-        """The step with its files where they can be used. `hide` takes them away, always."""
+        """Mount the step's files where its user can reach them, and return it with the new
+        paths.
+        """
         folder = self._root / step.id
         folder.mkdir(parents=True, mode=0o711)
         root = folder / "root"
         root.mkdir()
         bind(step.rootfs, root, recursive=False, propagation="private")
-        return replace(step, rootfs=root, mounts=tuple(self._shown(step.mounts, folder)))
+        return replace(step, rootfs=root, mounts=tuple(self._show_mounts(step.mounts, folder)))
 
-    def _shown(self, mounts: Sequence[StepMount], folder: Path) -> list[StepMount]:
+    def _show_mounts(self, mounts: Sequence[StepMount], folder: Path) -> list[StepMount]:
         found = []
         for number, mount in enumerate(mounts):
             if mount.source is not None and not mount.shifted:
@@ -47,12 +49,12 @@ class ShownFiles:
         return found
 
     def hide(self, step_id: str) -> None:
-        """Idempotent."""
+        """Remove a step's mounts. Idempotent."""
         hide_below(self._root / step_id)
 
 
 def hide_below(folder: Path) -> None:
-    """Unmount, and remove the mount points."""
+    """Unmount everything below `folder`, and remove it with its mount points."""
     unmount_below(folder)
     with suppress(FileNotFoundError):
         for place in list(folder.iterdir()):

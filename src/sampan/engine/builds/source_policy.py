@@ -1,4 +1,4 @@
-"""Who decides about the sources of a build: images, files of the web, repositories.
+"""The policy that decides about a build's sources: images, downloads, repositories.
 
 Each is asked about before anything of it gets into the build. `learn` finds out what can only be
 known with the source at hand (a digest); it is called only if the decision needs it, and may be
@@ -29,7 +29,7 @@ class ImageFacts:
 
 
 class SourcePolicy(Protocol):
-    """All methods raise SourceDenied, and Unsupported for what can't be found out here."""
+    """All methods raise SourceDenied, and Unsupported for facts that can't be found here."""
 
     async def check_image(
         self,
@@ -37,13 +37,13 @@ class SourcePolicy(Protocol):
         platform: Platform | None,
         learn: Callable[[], Awaitable[ImageFacts]],
     ) -> Reference:
-        """The image to take: another one if the policy pins it."""
+        """Check an image, and return the name to use: another one if the policy pins it."""
         ...
 
     async def check_file(self, url: str, learn: Callable[[], Awaitable[str]]) -> None:
-        """`learn` gives the digest of the content."""
+        """Check a download; `learn` returns the digest of its content."""
         ...
 
     async def check_repository(self, url: GitUrl, learn: Callable[[], Awaitable[str]]) -> None:
-        """`learn` gives the commit."""
+        """Check a repository; `learn` returns its commit."""
         ...

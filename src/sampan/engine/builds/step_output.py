@@ -1,4 +1,4 @@
-"""What a build step says, and what somebody says to it."""
+"""Passes a build step's output on, and connects a frontend's standard input and output."""
 
 import asyncio
 from asyncio.subprocess import Process
@@ -17,11 +17,11 @@ async def _converse(talk: Talk, reader: asyncio.StreamReader, writer: asyncio.St
         writer.close()
 
 
-class Following:
-    """Hands over what a step writes, until both streams end.
+class OutputPump:
+    """Passes a step's output on until both streams end.
 
-    A runtime that can't start the program says so on standard error as well as in its log. So what
-    comes first there is kept until it is clear that the runtime isn't about to end.
+    A runtime that can't start the program says so on standard error as well as in its log. So the
+    first bytes there are held back until it is clear that the runtime isn't about to end.
     """
 
     def __init__(self, process: Process, output: OnOutput, talk: Talk | None) -> None:
@@ -32,7 +32,9 @@ class Following:
         self._written = False
 
     async def end(self) -> int:
-        """The exit status; then `release`, unless what was kept is the runtime's."""
+        """Pass all output on, and return the exit status. Call `release` if the program did
+        start.
+        """
         process = self._process
         assert process.stdout is not None
         assert process.stderr is not None
@@ -46,6 +48,7 @@ class Following:
         return await process.wait()
 
     async def release(self) -> None:
+        """Pass on the held-back beginning of standard error."""
         if self._kept:
             await self._output(self._kept, True)
             self._kept = b""
@@ -54,7 +57,7 @@ class Following:
         while data := await stream.read(_CHUNK):
             if is_stderr and not self._written:
                 self._kept += data
-                if await self._ends_soon():
+                if await self._is_ending_soon():
                     continue
                 await self.release()
             else:
@@ -63,7 +66,7 @@ class Following:
                 await self._output(data, is_stderr)
             self._written = True
 
-    async def _ends_soon(self) -> bool:
+    async def _is_ending_soon(self) -> bool:
         try:
             async with asyncio.timeout(_KEPT_S):
                 await self._process.wait()

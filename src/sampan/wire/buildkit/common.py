@@ -158,7 +158,7 @@ class Locations(Message):
 
 @dataclass(slots=True)
 class Sources(Message):
-    """What was written to get a definition: its texts, and for each op (by digest) the lines."""
+    """The texts from which a definition was made, and the lines of each op by its digest."""
 
     locations: dict[str, Locations] = message_map(1, Locations)
     infos: list[SourceInfo] = messages(2, SourceInfo)

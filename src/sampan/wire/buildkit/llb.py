@@ -79,7 +79,7 @@ class CacheMountOptions(Message):
 
 @dataclass(slots=True)
 class LentOptions(Message):
-    """Of a secret or an agent."""
+    """The options of a secret's or an agent's mount."""
 
     ID: str = text(1)
     uid: int = integer(2)

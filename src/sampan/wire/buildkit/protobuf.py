@@ -55,62 +55,62 @@ class _Shape:
 
 
 # Any: a field's default stands where its value's type is declared.
-def _scalar(shape: _Shape, default: Any) -> Any:
+def _declare_scalar(shape: _Shape, default: Any) -> Any:
     return field(default=default, metadata={"shape": shape})
 
 
-def _collection(shape: _Shape, make: Callable[[], Any]) -> Any:
+def _declare_collection(shape: _Shape, make: Callable[[], Any]) -> Any:
     return field(default_factory=make, metadata={"shape": shape})
 
 
 def text(number: int) -> Any:
-    return _scalar(_Shape(number, _Kind.TEXT), "")
+    return _declare_scalar(_Shape(number, _Kind.TEXT), "")
 
 
 def data(number: int) -> Any:
-    return _scalar(_Shape(number, _Kind.BYTES), b"")
+    return _declare_scalar(_Shape(number, _Kind.BYTES), b"")
 
 
 def integer(number: int) -> Any:
-    return _scalar(_Shape(number, _Kind.INTEGER), 0)
+    return _declare_scalar(_Shape(number, _Kind.INTEGER), 0)
 
 
 def boolean(number: int) -> Any:
-    return _scalar(_Shape(number, _Kind.BOOLEAN), default=False)
+    return _declare_scalar(_Shape(number, _Kind.BOOLEAN), default=False)
 
 
 def message(number: int, of: type[Message]) -> Any:
-    return _scalar(_Shape(number, _Kind.MESSAGE, of), None)
+    return _declare_scalar(_Shape(number, _Kind.MESSAGE, of), None)
 
 
 def texts(number: int) -> Any:
-    return _collection(_Shape(number, _Kind.TEXT, repeated=True), list)
+    return _declare_collection(_Shape(number, _Kind.TEXT, repeated=True), list)
 
 
 def datas(number: int) -> Any:
-    return _collection(_Shape(number, _Kind.BYTES, repeated=True), list)
+    return _declare_collection(_Shape(number, _Kind.BYTES, repeated=True), list)
 
 
 def messages(number: int, of: type[Message]) -> Any:
-    return _collection(_Shape(number, _Kind.MESSAGE, of, repeated=True), list)
+    return _declare_collection(_Shape(number, _Kind.MESSAGE, of, repeated=True), list)
 
 
 def text_map(number: int) -> Any:
-    return _collection(_Shape(number, _Kind.TEXT, mapped=True), dict)
+    return _declare_collection(_Shape(number, _Kind.TEXT, mapped=True), dict)
 
 
 def data_map(number: int) -> Any:
-    return _collection(_Shape(number, _Kind.BYTES, mapped=True), dict)
+    return _declare_collection(_Shape(number, _Kind.BYTES, mapped=True), dict)
 
 
 def message_map(number: int, of: type[Message]) -> Any:
-    return _collection(_Shape(number, _Kind.MESSAGE, of, mapped=True), dict)
+    return _declare_collection(_Shape(number, _Kind.MESSAGE, of, mapped=True), dict)
 
 
 _TABLES: dict[type[Message], dict[int, tuple[str, _Shape]]] = {}
 
 
-def _table(kind: type[Message]) -> dict[int, tuple[str, _Shape]]:
+def _get_table(kind: type[Message]) -> dict[int, tuple[str, _Shape]]:
     table = _TABLES.get(kind)
     if table is None:
         declared = fields(kind)  # type: ignore[arg-type] # every Message is a dataclass
@@ -124,7 +124,7 @@ def _table(kind: type[Message]) -> dict[int, tuple[str, _Shape]]:
 
 def encode(value: Message) -> bytes:
     out = bytearray()
-    for name, shape in _table(type(value)).values():
+    for name, shape in _get_table(type(value)).values():
         held = getattr(value, name)
         if shape.repeated:
             for item in held:
@@ -165,12 +165,12 @@ def _write_varint(out: bytearray, value: int) -> None:
 
 
 def decode(kind: type[M], source: bytes | memoryview) -> M:
-    """Raises BadMessage."""
+    """Decode a message of the type `kind`. Raises BadMessage."""
     return _decode(kind, memoryview(source), 0)
 
 
 def unpack_integers(source: bytes) -> list[int]:
-    """A packed list of numbers, which is declared as `data`."""
+    """Decode a packed list of numbers, from a field that is declared as `data`."""
     found, view, position = [], memoryview(source), 0
     while position < len(view):
         value, position = _read_varint(view, position)
@@ -182,7 +182,7 @@ def _decode(kind: type[M], source: memoryview, depth: int) -> M:
     if depth > _DEPTH_LIMIT:
         raise BadMessage("nested too deeply")
     result = kind()
-    table = _table(kind)
+    table = _get_table(kind)
     position, end = 0, len(source)
     while position < end:
         key, position = _read_varint(source, position)
@@ -192,40 +192,40 @@ def _decode(kind: type[M], source: memoryview, depth: int) -> M:
             continue
         name, shape = known
         if shape.mapped:
-            entry = _entry(shape, raw, depth)
+            entry = _decode_entry(shape, raw, depth)
             getattr(result, name).update(entry)
         elif shape.repeated:
-            getattr(result, name).append(_value(shape, raw, depth))
+            getattr(result, name).append(_decode_value(shape, raw, depth))
         else:
-            setattr(result, name, _value(shape, raw, depth))
+            setattr(result, name, _decode_value(shape, raw, depth))
     return result
 
 
-def _entry(shape: _Shape, raw: int | memoryview, depth: int) -> dict[str, Any]:
+def _decode_entry(shape: _Shape, raw: int | memoryview, depth: int) -> dict[str, Any]:
     if isinstance(raw, int):
         raise BadMessage("a number where a map entry should be")
-    key, value = "", _missing(shape)
+    key, value = "", _make_default(shape)
     position = 0
     while position < len(raw):
         tag, position = _read_varint(raw, position)
         item, position = _read_value(raw, position, tag & 7)
         if tag >> 3 == 1:
-            key = _value(_KEY, item, depth)
+            key = _decode_value(_KEY, item, depth)
         elif tag >> 3 == 2:
-            value = _value(shape, item, depth)
+            value = _decode_value(shape, item, depth)
     return {key: value}
 
 
 _KEY = _Shape(1, _Kind.TEXT)
 
 
-def _missing(shape: _Shape) -> Any:
+def _make_default(shape: _Shape) -> Any:
     if shape.of is not None:
         return shape.of()
     return "" if shape.kind is _Kind.TEXT else b""
 
 
-def _value(shape: _Shape, raw: int | memoryview, depth: int) -> Any:
+def _decode_value(shape: _Shape, raw: int | memoryview, depth: int) -> Any:
     if isinstance(raw, int) != (shape.kind in {_Kind.INTEGER, _Kind.BOOLEAN}):
         raise BadMessage(f"field {shape.number} has the wrong type")
     if isinstance(raw, int):

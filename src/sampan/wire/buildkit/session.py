@@ -1,4 +1,4 @@
-"""What a client serves over its session: files, credentials, secrets, agents; the methods' names.
+"""The services of a client's session: files, credentials, secrets, agents.
 
 Field numbers are those of fsutil's types/{wire,stat}.proto and of BuildKit's session/*.proto. The
 headers belong to calls whose messages have no place for what they say.

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from sampan.builder.dockerfile import glob
-from sampan.builder.dockerfile.glob import matcher
+from sampan.builder.dockerfile.glob import make_matcher
 from sampan.lib.globbing import Positions
 from turns import count_examples
 
@@ -20,7 +20,7 @@ PIECES = st.sampled_from(["a", "b", "/", "*", "**", "**/", "?", "[ab]", "[^a]", 
 )
 def test_many_stars_take_no_time(pattern, name):
     start = time.perf_counter()
-    assert not matcher(pattern, below=True)(name)
+    assert not make_matcher(pattern, below=True)(name)
     assert time.perf_counter() - start < 1
 
 

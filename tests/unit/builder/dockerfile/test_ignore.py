@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.builder.dockerfile.ignore import BadPattern, IgnoreRules
+from sampan.builder.dockerfile.ignore import BadIgnorePattern, IgnoreRules
 
 
 @pytest.mark.parametrize(
@@ -40,7 +40,7 @@ def test_rule(rules, path, excluded):
 
 @pytest.mark.parametrize("rules", ["!", "a[b", "a[z-a]"])
 def test_bad_pattern(rules):
-    with pytest.raises(BadPattern):
+    with pytest.raises(BadIgnorePattern):
         IgnoreRules(rules)
 
 

@@ -5,7 +5,7 @@ import pytest
 from sampan.builder.dockerfile.bases import BadBase, check_bases
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.lint import lint
-from sampan.builder.dockerfile.rules import BadCheck, Rule, parse_checks
+from sampan.builder.dockerfile.rules import BadCheck, LintRule, parse_checks
 from sampan.builder.dockerfile.stages import parse_dockerfile
 from unit.builder.tables import read_table
 
@@ -81,7 +81,7 @@ def test_unreadable_check(text):
 
 
 def test_every_rule_has_its_number_of_facts():
-    for rule in Rule:
+    for rule in LintRule:
         assert rule.text.format("a", "b", "c")
         assert rule.description
 
@@ -104,8 +104,8 @@ def test_ignored_files_are_told_where_that_is_certain(ignored, source, warned):
 
 def test_skipping_all_leaves_what_is_asked_for():
     checks = parse_checks("skip=all;experimental=all")
-    assert {rule for rule in Rule if checks.wants(rule)} == {
-        rule for rule in Rule if rule.experimental
+    assert {rule for rule in LintRule if checks.wants(rule)} == {
+        rule for rule in LintRule if rule.experimental
     }
 
 

@@ -6,7 +6,7 @@ import stat
 
 import pytest
 
-from sampan.builder.llb.difference import Difference, hides_folders
+from sampan.builder.llb.difference import TreeDifference, has_opaque_folder
 from sampan.store.extractor import OPAQUE_XATTR
 
 
@@ -39,7 +39,7 @@ def shown(into):
 
 def compare(trees, layer=None):
     lower, upper, into = trees
-    difference = Difference(lower, upper, layer)
+    difference = TreeDifference(lower, upper, layer)
     difference.find()
     difference.write(into)
     return difference
@@ -83,7 +83,7 @@ def test_a_layer_is_whole_unless_something_in_it_is_as_before(trees, tmp_path):
     shutil.copy2(upper / "d/new", layer / "d/new")
     assert compare(trees, layer).is_whole_layer
     shutil.copy2(upper / "d/kept", layer / "d/kept")
-    again = Difference(trees[0], upper, layer)
+    again = TreeDifference(trees[0], upper, layer)
     again.find()
     assert not again.is_whole_layer
 
@@ -93,11 +93,11 @@ def test_only_names_in_the_layer_are_looked_at_unless_it_hides_a_folder(trees, t
     layer = tmp_path / "layer"
     (layer / "d").mkdir(parents=True)
     (upper / "d/gone").unlink()
-    difference = Difference(trees[0], upper, layer)
+    difference = TreeDifference(trees[0], upper, layer)
     difference.find()
     assert difference.is_whole_layer  # by the layer, nothing was removed
-    assert not hides_folders(layer)
+    assert not has_opaque_folder(layer)
     os.setxattr(layer / "d", OPAQUE_XATTR, b"y")
-    assert hides_folders(layer)
+    assert has_opaque_folder(layer)
     assert not compare(trees, layer).is_whole_layer
     assert shown(into) == {"d/gone": "gone"}

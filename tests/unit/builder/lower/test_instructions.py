@@ -6,9 +6,9 @@ from sampan.builder.dockerfile.stages import parse_dockerfile, parse_trigger
 from sampan.builder.entitlements import NotEntitled
 from sampan.builder.graph import Vertex
 from sampan.builder.lower.dispatch import lower
-from sampan.builder.lower.scope import GlobalScope, StageScope, platform_arguments
+from sampan.builder.lower.scope import GlobalScope, StageScope, list_platform_arguments
 from sampan.builder.lower.stage import Lowering
-from sampan.builder.ops.tools import Parts
+from sampan.builder.ops.tools import StepTools
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.dataclass import fields
 from sampan.oci.image_config import ImageRunConfig
@@ -26,13 +26,13 @@ def stage(text, config=None, given=None, **more):
     """The lowering of the last stage of a Dockerfile, all its instructions done."""
     file = parse_dockerfile(text)
     scope = GlobalScope(
-        given=given or {}, values=platform_arguments(ARM, AMD, ""), escape=file.escape
+        given=given or {}, values=list_platform_arguments(ARM, AMD, ""), escape=file.escape
     )
     for arg in file.global_args:
         scope.declare(arg)
-    parts = Parts(
+    parts = StepTools(
         **{
-            **dict.fromkeys(field.name for field in fields(Parts)),
+            **dict.fromkeys(field.name for field in fields(StepTools)),
             "platform": ARM,
             "network_mode": "",
             "entitlements": frozenset(),

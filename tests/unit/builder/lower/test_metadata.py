@@ -3,10 +3,10 @@
 import pytest
 
 from sampan.builder.dockerfile.stages import parse_dockerfile
-from sampan.builder.lower.files import absolute_destination
-from sampan.builder.lower.metadata import InvalidPort, InvalidProtocol, parse_ports
-from sampan.builder.lower.scope import GlobalScope, StageScope, unused_arguments
-from sampan.builder.lower.stage import go_list
+from sampan.builder.lower.files import resolve_destination
+from sampan.builder.lower.metadata import InvalidExposedPort, InvalidProtocol, parse_ports
+from sampan.builder.lower.scope import GlobalScope, StageScope, list_unused_arguments
+from sampan.builder.lower.stage import format_go_list
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ def test_ports(text, ports):
 
 @pytest.mark.parametrize("text", ["abc", "70000", "3-1", ""])
 def test_bad_port(text):
-    with pytest.raises(InvalidPort):
+    with pytest.raises(InvalidExposedPort):
         parse_ports(text)
 
 
@@ -48,7 +48,7 @@ def test_bad_protocol():
     ],
 )
 def test_destination(text, workdir, expected):
-    assert absolute_destination(text, workdir) == expected
+    assert resolve_destination(text, workdir) == expected
 
 
 def scope(**given):
@@ -76,8 +76,8 @@ def test_a_stage_goes_on_with_the_arguments_of_its_base():
 def test_unused_arguments():
     parsed = parse_dockerfile("ARG a\nFROM x\nARG b=1\n")
     given = {"a": "1", "b": "1", "z": "1", "HTTP_PROXY": "p"}
-    assert unused_arguments(parsed, given) == ["z"]
+    assert list_unused_arguments(parsed, given) == ["z"]
 
 
 def test_go_quoting():
-    assert go_list(["a", 'b"c', "d\n\\"]) == '["a" "b\\"c" "d\\n\\\\"]'
+    assert format_go_list(["a", 'b"c', "d\n\\"]) == '["a" "b\\"c" "d\\n\\\\"]'

@@ -2,14 +2,14 @@
 
 import pytest
 
-from sampan.cli.building.attestations import list_wanted
+from sampan.cli.building.attestations import list_attestations
 from sampan.cli.command import Exit
 from sampan.cli.commands.images.build import BUILD
 from sampan.cli.flags import parse
 
 
 def wanted(*words):
-    return list_wanted(parse(BUILD.flags, list(words))[0])
+    return list_attestations(parse(BUILD.flags, list(words))[0])
 
 
 def test_the_last_one_of_a_type_holds():

@@ -5,9 +5,9 @@ import io
 import pytest
 
 from sampan.cli.building import endings
-from sampan.cli.building.live import Live, fitted
-from sampan.cli.building.plain import Plain
-from sampan.cli.building.trace import Trace, size_shown
+from sampan.cli.building.live import LiveDisplay, fit_width
+from sampan.cli.building.plain import PlainDisplay
+from sampan.cli.building.trace import Trace, format_size
 from sampan.wire.buildkit.common import AnyValue, Position, Range, Status, Timestamp
 from sampan.wire.buildkit.control import (
     StatusResponse,
@@ -34,7 +34,7 @@ def log(name, text, when=100.5, stream=1):
 
 def shown(*updates, live=False):
     trace, out = Trace(), io.StringIO()
-    display = Live(trace, out, colours=False) if live else Plain(trace, out)
+    display = LiveDisplay(trace, out, colours=False) if live else PlainDisplay(trace, out)
     for update in updates:
         display.update(update, trace.add(update))
         display.tick()
@@ -99,11 +99,11 @@ def test_the_live_block_collapses():
     ],
 )
 def test_rows_have_one_width_and_no_control_characters(text, result):
-    assert fitted(text, 4) == result
+    assert fit_width(text, 4) == result
 
 
 def test_sizes():
-    assert [size_shown(size) for size in (0, 999, 1200, 3_000_000)] == [
+    assert [format_size(size) for size in (0, 999, 1200, 3_000_000)] == [
         "0B", "999B", "1.20kB", "3.00MB",
     ]  # fmt: skip
 
@@ -130,6 +130,8 @@ def test_reasons_and_warnings_at_the_end():
     trace = Trace()
     trace.add(vertex("[2/2] COPY a /"))
     trace.add(log("[2/2] COPY a /", b"not cached: file a changed\n", stream=3))
-    assert endings.explanations(trace) == "\nNot cached:\n  #1 [2/2] COPY a /: file a changed\n"
+    assert (
+        endings.render_explanations(trace) == "\nNot cached:\n  #1 [2/2] COPY a /: file a changed\n"
+    )
     found = [VertexWarning(short=b"R: text", ranges=[Range(Position(3), Position(3))])]
-    assert endings.warnings(found) == "\n 1 warning found:\n - R: text (line 3)\n"
+    assert endings.render_warnings(found) == "\n 1 warning found:\n - R: text (line 3)\n"

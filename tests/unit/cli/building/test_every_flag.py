@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.cli.building.request import outputs_of, solve_request
-from sampan.cli.building.sources import Sources
+from sampan.cli.building.request import list_outputs, make_request
+from sampan.cli.building.sources import LocalSources
 from sampan.cli.command import Exit
 from sampan.cli.commands.images.build import BUILD, _refuse_unbuilt
 from sampan.cli.flags import parse
@@ -58,7 +58,7 @@ CONTEXT = SimpleNamespace(
 def request(*words):
     flags, _ = parse(BUILD.flags, [*words, "."])
     _refuse_unbuilt(flags)
-    return solve_request(CONTEXT, flags, Sources(), outputs_of(flags))
+    return make_request(CONTEXT, flags, LocalSources(), list_outputs(flags))
 
 
 def _tell(*words):

@@ -20,14 +20,14 @@ from sampan.cli.building import fields
     ],
 )
 def test_outputs(text, kind, dest, attributes):
-    found = fields.output(text)
+    found = fields.parse_output(text)
     assert (found.kind, found.dest, found.attributes) == (kind, dest, attributes)
 
 
 @pytest.mark.parametrize("text", ["dest=x", "type=local", "type=tar,x"])
 def test_outputs_that_make_no_sense(text):
     with pytest.raises(ValueError, match=r"."):
-        fields.output(text)
+        fields.parse_output(text)
 
 
 def test_secrets(tmp_path):
@@ -41,7 +41,7 @@ def test_secrets(tmp_path):
         ("id=both", ("both", b"variable")),
         ("id=a,env=NOT_SET", ("a", b"")),
     ):
-        name, read = fields.secret(text, environment)
+        name, read = fields.parse_secret(text, environment)
         assert (name, read()) == expected
 
 
@@ -57,21 +57,24 @@ def test_secrets(tmp_path):
 )
 def test_secrets_that_make_no_sense(text, message):
     with pytest.raises(ValueError, match=message):
-        fields.secret(text, {})
+        fields.parse_secret(text, {})
 
 
 def test_agents(tmp_path):
-    assert fields.agent("default", {"SSH_AUTH_SOCK": str(tmp_path)}) == ("default", [str(tmp_path)])
-    assert fields.agent(f"mine={tmp_path},{tmp_path}", {}) == ("mine", [str(tmp_path)] * 2)
+    assert fields.parse_agent("default", {"SSH_AUTH_SOCK": str(tmp_path)}) == (
+        "default",
+        [str(tmp_path)],
+    )
+    assert fields.parse_agent(f"mine={tmp_path},{tmp_path}", {}) == ("mine", [str(tmp_path)] * 2)
     with pytest.raises(ValueError, match="SSH_AUTH_SOCK"):
-        fields.agent("default", {})
+        fields.parse_agent("default", {})
 
 
 def test_caches():
-    assert fields.cache_entry("x/y") == ("registry", {"ref": "x/y"})
-    assert fields.cache_entry("type=local,dest=d") == ("local", {"dest": "d"})
+    assert fields.parse_cache_entry("x/y") == ("registry", {"ref": "x/y"})
+    assert fields.parse_cache_entry("type=local,dest=d") == ("local", {"dest": "d"})
     with pytest.raises(ValueError, match="type required"):
-        fields.cache_entry("ref=x")
+        fields.parse_cache_entry("ref=x")
 
 
 @pytest.mark.parametrize(
@@ -86,10 +89,10 @@ def test_caches():
     ],
 )
 def test_annotations_say_what_they_are_for(text, attributes):
-    assert fields.annotation(text) == attributes
+    assert fields.parse_annotation(text) == attributes
 
 
 @pytest.mark.parametrize("text", ["layer:a=b", "manifest[linux/arm64:a=b"])
 def test_annotations_of_nothing_are_refused(text):
     with pytest.raises(ValueError, match="invalid annotation type"):
-        fields.annotation(text)
+        fields.parse_annotation(text)

@@ -4,7 +4,7 @@ import base64
 
 import pytest
 
-from sampan.cli.building.agents import added_identity
+from sampan.cli.building.agents import make_add_request
 
 
 def string(value: bytes) -> bytes:
@@ -22,7 +22,7 @@ def key(fields: list[bytes], *, cipher: bytes = b"none", count: int = 1) -> byte
 def test_a_key_loses_its_name_and_nothing_else():
     parts = [b"ssh-ed25519", b"p" * 32, b"s" * 64]
     told = b"\x11" + b"".join(map(string, [*parts, b""]))
-    assert added_identity(key([*parts, b"me@home"])) == string(told)
+    assert make_add_request(key([*parts, b"me@home"])) == string(told)
 
 
 @pytest.mark.parametrize(
@@ -37,4 +37,4 @@ def test_a_key_loses_its_name_and_nothing_else():
     ],
 )
 def test_others_are_for_ssh_add(content):
-    assert added_identity(content) is None
+    assert make_add_request(content) is None

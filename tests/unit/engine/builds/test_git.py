@@ -6,7 +6,7 @@ import pytest
 
 from sampan.builder.git_url import GitUrl
 from sampan.builder.given_secrets import Lent
-from sampan.engine.builds.git import CloneFailed, GitClones, GitMissing, SubdirMissing, _finish
+from sampan.engine.builds.git import BuildNeedsGit, CloneFailed, GitClones, SubdirMissing, _finish
 from sampan.lib.workers import Workers
 
 
@@ -17,7 +17,7 @@ def clone(tmp_path, remote):
 
 def test_no_git(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(GitMissing, match="need the git program, which is not installed"):
+    with pytest.raises(BuildNeedsGit, match="need the git program, which is not installed"):
         clone(tmp_path, "https://h/r.git")
 
 

@@ -4,7 +4,7 @@ import asyncio
 
 from sampan.builder import progress
 from sampan.engine.builds import backpressure
-from sampan.engine.builds.messages import Messages, read_build
+from sampan.engine.builds.messages import ClassicProgress, read_build
 from sampan.errors import InvalidArgument
 
 
@@ -24,7 +24,7 @@ def texts(found):
 
 
 def test_a_stage_waits_until_those_before_it_have_ended():
-    async def work(messages: Messages):
+    async def work(messages: ClassicProgress):
         first, second, third = (messages.stage(number) for number in range(3))
         third(started(5))
         second(started(3))
@@ -41,7 +41,7 @@ def test_a_stage_waits_until_those_before_it_have_ended():
 
 
 def test_of_a_failed_build_the_failing_stage_is_told():
-    async def work(messages: Messages):
+    async def work(messages: ClassicProgress):
         first, second, third = (messages.stage(number) for number in range(3))
         first(started(1))
         second(started(3))
@@ -57,7 +57,7 @@ def test_of_a_failed_build_the_failing_stage_is_told():
 
 
 def test_quiet_tells_only_the_failing_stage_too():
-    async def work(messages: Messages):
+    async def work(messages: ClassicProgress):
         first, second = messages.stage(0), messages.stage(1)
         second(started(3))
         second(progress.StepFailed("bad"))
@@ -70,11 +70,11 @@ def test_quiet_tells_only_the_failing_stage_too():
 def test_a_stage_that_is_held_back_never_waits_for_its_turn_and_keeps_its_newest_output():
     """The stage before it may wait for its slot, or for its locked cache."""
 
-    async def work(messages: Messages):
+    async def work(messages: ClassicProgress):
         first, second = messages.stage(0), messages.stage(1)
         second(started(3))
         for number in range(300):
-            second(progress.Output(f"{number:<65536}".encode()))
+            second(progress.ProgramOutput(f"{number:<65536}".encode()))
             await second.ready()
         first(progress.StageFinished("sha256:a"))
 
@@ -86,9 +86,9 @@ def test_a_stage_that_is_held_back_never_waits_for_its_turn_and_keeps_its_newest
 
 async def test_a_reader_that_has_stalled_holds_no_program_up(monkeypatch):
     monkeypatch.setattr(backpressure, "PATIENCE_S", 0)
-    messages = Messages(quiet=False)
+    messages = ClassicProgress(quiet=False)
     for _ in range(300):
-        messages(progress.Output(b"x" * 65536))
+        messages(progress.ProgramOutput(b"x" * 65536))
         await messages.ready()
     messages.end()
     *kept, notice = texts([one async for one in messages.items()])
@@ -96,9 +96,9 @@ async def test_a_reader_that_has_stalled_holds_no_program_up(monkeypatch):
 
 
 def test_a_reader_that_reads_loses_nothing():
-    async def work(messages: Messages):
+    async def work(messages: ClassicProgress):
         for _ in range(300):
-            messages(progress.Output(b"x" * 65536))
+            messages(progress.ProgramOutput(b"x" * 65536))
             await messages.ready()
 
     assert len(texts(collect(work))) == 300

@@ -6,9 +6,9 @@ import errno
 import pytest
 
 from sampan.builder import progress
-from sampan.builder.ops.exec import CommandFailed
+from sampan.builder.ops.exec import RunFailed
 from sampan.engine.builds.messages import read_build
-from sampan.engine.builds.rendering import Renderer
+from sampan.engine.builds.rendering import EventRenderer
 from sampan.engine.builds.request import parse_build_query
 from sampan.errors import InvalidArgument
 
@@ -55,7 +55,7 @@ def test_refuses(query):
 
 
 def texts(*events):
-    renderer = Renderer()
+    renderer = EventRenderer()
     return [message for event in events for message in renderer.render(event)]
 
 
@@ -64,8 +64,8 @@ def test_classic_lines():
     assert texts(
         progress.StepStarted(1, 2, "RUN x"),
         progress.Running(identifier),
-        progress.Output(b"out\n"),
-        progress.Output(b"err\n", is_stderr=True),
+        progress.ProgramOutput(b"out\n"),
+        progress.ProgramOutput(b"err\n", is_stderr=True),
         progress.RunEnded(identifier),
         progress.StepResult("sha256:" + identifier),
         progress.Triggers(1),
@@ -84,7 +84,9 @@ def test_classic_lines():
 
 def test_characters_split_between_writes():
     halves = "é".encode()
-    assert texts(progress.Output(halves[:1]), progress.Output(halves[1:])) == [{"stream": "é"}]
+    assert texts(progress.ProgramOutput(halves[:1]), progress.ProgramOutput(halves[1:])) == [
+        {"stream": "é"}
+    ]
 
 
 def collect(work, *, quiet=False):
@@ -104,7 +106,7 @@ def test_early_failure_is_raised():
 
 async def failing(messages):
     messages(progress.StepStarted(1, 1, "RUN exit 9"))
-    raise CommandFailed(["/bin/sh", "-c", "exit 9"], 9)
+    raise RunFailed(["/bin/sh", "-c", "exit 9"], 9)
 
 
 def test_late_failure_is_the_last_object():

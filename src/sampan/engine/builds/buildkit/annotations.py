@@ -1,4 +1,4 @@
-"""Annotations that clients ask for, and what each is for.
+"""Annotations that clients ask for, and the document that each goes into.
 
     annotation.NAME                        the manifest of each image
     annotation[linux/arm64].NAME           that of one platform
@@ -33,10 +33,10 @@ def is_annotation(name: str) -> bool:
     return _ANNOTATION.fullmatch(name) is not None
 
 
-def annotations_for(
+def select_annotations(
     exporter: Exporter, level: str, platform: Platform | None = None
 ) -> dict[str, str]:
-    """Those of one platform's image with a `platform`; of a lone image, all."""
+    """Return the annotations of one level: for `platform`, or else for all platforms."""
     found = {}
     for name, value in exporter.Attrs.items():
         match = _ANNOTATION.fullmatch(name)
@@ -48,7 +48,7 @@ def annotations_for(
 
 
 def annotations_of(exporter: Exporter, level: str = MANIFEST) -> dict[str, str]:
-    """Of a single image. Raises NoIndex."""
-    if annotations_for(exporter, INDEX) or annotations_for(exporter, INDEX_ENTRY):
+    """Return the annotations of an image without an index. Raises NoIndex if some need one."""
+    if select_annotations(exporter, INDEX) or select_annotations(exporter, INDEX_ENTRY):
         raise NoIndex
-    return annotations_for(exporter, level)
+    return select_annotations(exporter, level)

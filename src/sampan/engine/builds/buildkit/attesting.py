@@ -1,4 +1,4 @@
-"""What an image is told of besides its files: how it was made (provenance), what is in it (SBOM).
+"""Attestations of an image: how it was made (provenance), and its packages (SBOM).
 
     attest:provenance = mode=min|max,builder-id=URL     SLSA provenance
                         version=v1|v0.2,filename=NAME,reproducible=true
@@ -34,9 +34,10 @@ _SECRETIVE = ("build-arg:", "label:", "context:")  # attributes that mode=min le
 
 
 @dataclass(frozen=True, slots=True)
-class Attested:
-    """`provenance` is its mode, "" for none; `generator` the image that makes the SBOM, "" for the
-    built-in one, with its `parameters`."""
+class AttestationOptions:
+    """The requested attestations. `provenance` is its mode, "" for none; `generator` is the image
+    that makes the SBOM with `parameters`, "" for the built-in scanner.
+    """
 
     provenance: str = ""
     version: str = "v1"
@@ -52,35 +53,38 @@ class Attested:
 
 
 @dataclass(frozen=True, slots=True)
-class Scan:
-    """What a generator wrote in the file `name`: an SPDX document."""
+class GeneratedSbom:
+    """An SPDX document that a generator wrote into the file `name`."""
 
     name: str
     predicate: object
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Facts:
-    """Of one build, and what is to be told of them. `bases` are the images that it began with, by
-    name, and `own_bases` those of each platform, where several are built; `attributes` are the
-    request's; `scans` are those of generators, by the images' ids."""
+class BuildFacts:
+    """The facts of one build that its attestations state.
 
-    attested: Attested = field(default_factory=Attested)
+    `bases` are its base images by name, `own_bases` those of each of several platforms;
+    `attributes` are the request's; `scans` are the generator's results by image id.
+    """
+
+    attested: AttestationOptions = field(default_factory=AttestationOptions)
     bases: Mapping[str, Image]
     filename: str
     text: str
     attributes: Mapping[str, str] = field(default_factory=dict)
     begun_ns: int
     own_bases: Mapping[Platform, Mapping[str, Image]] = field(default_factory=dict)
-    scans: Mapping[Digest, Sequence[Scan]] = field(default_factory=dict)
+    scans: Mapping[Digest, Sequence[GeneratedSbom]] = field(default_factory=dict)
 
     def of_platform(self, platform: Platform) -> "Facts":
+        """Return the facts with the base images of one platform."""
         return replace(self, bases=self.own_bases.get(platform, self.bases))
 
 
-def parse_attested(wanted: Mapping[str, str]) -> Attested:
-    """Raises Unsupported, InvalidArgument."""
-    found = Attested()
+def parse_attested(wanted: Mapping[str, str]) -> AttestationOptions:
+    """Parse the `attest:` attributes, by type. Raises Unsupported, InvalidArgument."""
+    found = AttestationOptions()
     for kind, text in wanted.items():
         options = dict(part.partition("=")[::2] for part in text.split(",") if part)
         options.pop("type", "")
@@ -88,7 +92,7 @@ def parse_attested(wanted: Mapping[str, str]) -> Attested:
             continue
         match kind:
             case "provenance":
-                found = _provenance(found, options)
+                found = _add_provenance(found, options)
             case "sbom":
                 generator = options.pop("generator", "")
                 if options and not generator:
@@ -101,7 +105,8 @@ def parse_attested(wanted: Mapping[str, str]) -> Attested:
     return found
 
 
-def _provenance(found: Attested, options: Mapping[str, str]) -> Attested:
+def _add_provenance(found: AttestationOptions, options: Mapping[str, str]) -> AttestationOptions:
+    """Return `found` with the checked options of a provenance attestation."""
     for name in options.keys() - _OPTIONS:
         raise Unsupported(f"{name} of provenance attestations is not supported by this engine")
     mode = options.get("mode", "") or "min"
@@ -127,7 +132,7 @@ def _provenance(found: Attested, options: Mapping[str, str]) -> Attested:
 
 
 def make_statement(kind: str, predicate: object, subjects: Mapping[str, str]) -> bytes:
-    """`subjects` are names with their sha256."""
+    """Return an in-toto statement as JSON; `subjects` are names with their sha256."""
     statement = {
         "_type": "https://in-toto.io/Statement/v1",
         "predicateType": kind,
@@ -138,14 +143,14 @@ def make_statement(kind: str, predicate: object, subjects: Mapping[str, str]) ->
 
 
 def name_subjects(image: Image, manifest: Digest, names: Sequence[Reference]) -> dict[str, str]:
-    """An image as the subject of statements."""
+    """Return an image's package URLs with its manifest's digest, as subjects of statements."""
     platform = quote(str(image.spec.platform), safe="")
-    called = [f"{_purl(name)}?platform={platform}" for name in names] or ["_"]
+    called = [f"{_format_purl(name)}?platform={platform}" for name in names] or ["_"]
     return dict.fromkeys(called, encoded(manifest))
 
 
 def make_provenance(
-    facts: Facts, *, reference: str, digests: Mapping[str, str]
+    facts: BuildFacts, *, reference: str, digests: Mapping[str, str]
 ) -> tuple[str, dict[str, object]]:
     """Return the predicate's type and the predicate.
 
@@ -175,7 +180,7 @@ def make_provenance(
     locals_ = [{"name": name} for name in ("context", "dockerfile")]
     request = {"frontend": "dockerfile.v0", "args": args, "locals": locals_}
     dependencies = [
-        _dependency(name, image, digests.get(name, "")) for name, image in facts.bases.items()
+        _describe_base(name, image, digests.get(name, "")) for name, image in facts.bases.items()
     ]
     builder, platform = {"id": facts.attested.builder_id}, str(host_platform())
     kind = f"{_PROVENANCE_TYPE}{facts.attested.version}"
@@ -189,7 +194,7 @@ def make_provenance(
                 "environment": {"platform": platform},
             },
             "materials": dependencies,
-            "metadata": _as_old(metadata),
+            "metadata": _convert_to_v02(metadata),
         }
     return kind, {
         "buildDefinition": {
@@ -202,8 +207,8 @@ def make_provenance(
     }
 
 
-def _as_old(metadata: Mapping[str, Any]) -> dict[str, object]:
-    """The metadata of version 1 in the form of version 0.2."""
+def _convert_to_v02(metadata: Mapping[str, Any]) -> dict[str, object]:
+    """Convert the metadata of provenance version 1 to version 0.2."""
     complete = metadata["buildkit_completeness"]
     return {
         "buildInvocationID": metadata["invocationId"],
@@ -219,16 +224,16 @@ def _as_old(metadata: Mapping[str, Any]) -> dict[str, object]:
     }
 
 
-def _dependency(name: str, image: Image, digest: str) -> dict[str, object]:
+def _describe_base(name: str, image: Image, digest: str) -> dict[str, object]:
     platform = quote(str(image.spec.platform), safe="")
     found = Digest(digest) if digest else image.id
     try:
-        called = _purl(parse_reference(name).with_default_tag())
+        called = _format_purl(parse_reference(name).with_default_tag())
     except InvalidArgument:  # FROM and an id
         called = f"pkg:docker/{encoded(image.id)}"
     return {"uri": f"{called}?platform={platform}", "digest": {"sha256": encoded(found)}}
 
 
-def _purl(name: Reference) -> str:
+def _format_purl(name: Reference) -> str:
     familiar = quote(name.familiar_name, safe="/")
     return f"pkg:docker/{familiar}@{name.tag or name.digest or 'latest'}"

@@ -6,31 +6,35 @@ That runs in a container and calls back (bridge_methods.py), within its client's
 
 from collections.abc import Callable, Mapping, Sequence
 
-from sampan.builder.cache_space import SPACE_ARGUMENT, space_of
+from sampan.builder.cache_space import SPACE_ARGUMENT, get_cache_space
 from sampan.builder.entitlements import ALLOWED, NETWORK_HOST, check_grants, check_step
-from sampan.builder.results import State
-from sampan.engine.builds.buildkit.attesting import Facts, parse_attested
+from sampan.builder.results import ImageState
+from sampan.engine.builds.buildkit.attesting import BuildFacts, parse_attested
 from sampan.engine.builds.buildkit.build_call import FrontendResult
 from sampan.engine.builds.buildkit.deferred import DeferredFailures
-from sampan.engine.builds.buildkit.failures import build_failure
+from sampan.engine.builds.buildkit.failures import make_failure
 from sampan.engine.builds.buildkit.frontend import build_dockerfile
 from sampan.engine.builds.buildkit.generating import run_generator
-from sampan.engine.builds.buildkit.image_frontends import Talking, is_built_in, run_frontend_image
+from sampan.engine.builds.buildkit.image_frontends import (
+    FrontendConnection,
+    is_built_in,
+    run_frontend_image,
+)
 from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.llb_build import solve_definition
-from sampan.engine.builds.buildkit.named import definition_of, is_result
+from sampan.engine.builds.buildkit.named import define_state, is_result
 from sampan.engine.builds.buildkit.options import (
     ATTEST,
     BUILD_ARG,
     DEFAULT_DOCKERFILE,
     GATEWAY_FRONTEND,
     NETWORK_MODE,
-    host_settings,
+    parse_host_settings,
     strip_prefix,
 )
 from sampan.engine.builds.buildkit.platforms import find_state
 from sampan.engine.builds.buildkit.running import RunningBuild, RunningBuilds
-from sampan.engine.builds.buildkit.uploads import PostedUploads, Uploads
+from sampan.engine.builds.buildkit.uploads import PostedUploads, SessionUploads
 from sampan.engine.builds.buildkit.worker import WorkerFacts
 from sampan.engine.builds.caches import CacheOption
 from sampan.errors import NotFound, SampanError
@@ -56,7 +60,7 @@ class Bridge:
     async def begin(self, request: SolveRequest) -> RunningBuild:
         """Register a client's build. Raises InvalidArgument if its reference is taken."""
         build = await self.running.begin(request)
-        build.uploads = Uploads(
+        build.uploads = SessionUploads(
             lambda: self.jobs.sessions.get(build.session),
             lambda: build.stack.enter_async_context(self.jobs.builds.scratch_directory()),
         )
@@ -89,7 +93,7 @@ class Bridge:
         if (facts := result.facts) is None or not facts.attested.generator:
             return result
         images = [one.image for one in result.platforms.values() or [result.state] if one.image]
-        call, host = build.call({}), host_settings(attributes)
+        call, host = build.call({}), parse_host_settings(attributes)
         scans = await build.within(run_generator, self.jobs, facts.attested, images, call, host)
         return replace(result, facts=replace(facts, scans=scans))
 
@@ -115,7 +119,7 @@ class Bridge:
         for key, definition in inputs.items():
             if not is_result(definition):
                 state = (await self.run_definition(build, definition)).state
-                found[key] = definition_of(state) or definition
+                found[key] = define_state(state) or definition
         return found
 
     async def _run_image(
@@ -129,8 +133,10 @@ class Bridge:
         attested = parse_attested(strip_prefix(attributes, ATTEST))
         begun_ns = gotime.now_ns()
         async with self.running.below(build, inputs) as (reference, own):
-            own.space = space_of(strip_prefix(attributes, BUILD_ARG))
-            talking = Talking(name, self.make_methods(self, self.worker, reference), own.returned)
+            own.space = get_cache_space(strip_prefix(attributes, BUILD_ARG))
+            talking = FrontendConnection(
+                name, self.make_methods(self, self.worker, reference), own.returned
+            )
 
             async def run() -> None:
                 try:
@@ -138,13 +144,13 @@ class Bridge:
                         async with self.jobs.open(own.call(inputs)) as job:
                             await run_frontend_image(job, talking, attributes, self.worker.record())
                 except SampanError as error:
-                    raise build_failure(error) from error
+                    raise make_failure(error) from error
 
             await build.within(run)
             result = await own.returned or FrontendResult()
         if result.state.image is None:
             return result
-        facts = Facts(
+        facts = BuildFacts(
             attested=attested,
             bases={},
             filename=attributes.get("filename", "") or DEFAULT_DOCKERFILE,
@@ -172,7 +178,7 @@ class Bridge:
         async with self.jobs.open(build.call({})) as job:
             return await job.export_caches(result.steps, states)
 
-    async def get_state(self, build: RunningBuild, identifier: str) -> State:
+    async def get_state(self, build: RunningBuild, identifier: str) -> ImageState:
         """Return the result with that id. Raises NotFound, or the failure in the result's place."""
         build.check_result(identifier)
         left = await build.left.find(identifier) if build.left is not None else None

@@ -16,7 +16,7 @@ from typing import TypeVar
 from sampan.builder.executor import HeldProgram
 from sampan.builder.llb.lower import parse_llb_platform
 from sampan.builder.progress import StepResult, StepStarted
-from sampan.builder.trees import Tree
+from sampan.builder.trees import FileTree
 from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.build_call import FrontendResult
 from sampan.engine.builds.buildkit.containers import ClientContainers
@@ -29,10 +29,15 @@ from sampan.engine.builds.buildkit.looking import (
     stat_file,
     stat_tree,
 )
-from sampan.engine.builds.buildkit.named import definition_of
-from sampan.engine.builds.buildkit.platforms import reference_of, result_of
-from sampan.engine.builds.buildkit.processes import Processes
-from sampan.engine.builds.buildkit.returned import CONFIG, answers_of, join_results, references_of
+from sampan.engine.builds.buildkit.named import define_state
+from sampan.engine.builds.buildkit.platforms import make_platform_reference, make_result
+from sampan.engine.builds.buildkit.processes import ExecProcesses
+from sampan.engine.builds.buildkit.returned import (
+    CONFIG,
+    join_results,
+    list_references,
+    select_answers,
+)
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.engine.builds.buildkit.worker import (
     FRONTEND_CAPABILITIES,
@@ -103,7 +108,7 @@ def make_methods(bridge: Bridge, worker: WorkerFacts, reference: str = "") -> Ma
         await stream.send(encode(PongResponse(capabilities, llb, [worker.record()])))
 
     async def run_programs(stream: Stream) -> None:
-        await Processes(stream, (await get_calls(stream)).start_program).run()
+        await ExecProcesses(stream, (await get_calls(stream)).start_program).run()
 
     found = {
         "Ping": ping,
@@ -163,13 +168,13 @@ class _BuildCalls:
         identifier = "" if is_answer else random_id()[:24]
         if result.platforms:
             for platform in result.platforms:
-                build.results[reference_of(identifier, platform)] = result
-            return result_of(result.platforms, identifier)
+                build.results[make_platform_reference(identifier, platform)] = result
+            return make_result(result.platforms, identifier)
         build.results[identifier] = result
         state, metadata = result.state, dict(result.metadata)
         if state.image is not None:
             metadata[CONFIG] = image_config.encode(state.image.spec)
-        return Result(ref=Ref(identifier, definition_of(state)), metadata=metadata)
+        return Result(ref=Ref(identifier, define_state(state)), metadata=metadata)
 
     async def _run_definition(
         self, definition: Definition, imports: Sequence[CacheEntry]
@@ -181,7 +186,7 @@ class _BuildCalls:
             return Result(ref=Ref(identifier, definition))
         result = await self.bridge.run_definition(build, definition, imports)
         build.results[identifier] = result
-        return Result(ref=Ref(identifier, definition_of(result.state)))
+        return Result(ref=Ref(identifier, define_state(result.state)))
 
     async def resolve_image(self, request: ImageConfigRequest) -> Message:
         """Return an image's configuration, without a digest: later calls find it by its name."""
@@ -217,7 +222,7 @@ class _BuildCalls:
         found = await self._workers.run(list_tree, tree, request.DirPath, request.IncludePattern)
         return ReadDirResponse([stat_of(one) for one in found])
 
-    async def _open_tree(self, identifier: str) -> Tree:
+    async def _open_tree(self, identifier: str) -> FileTree:
         build = self.build
         if identifier not in build.trees:
             files = self.bridge.jobs.builds.files_of(await self.bridge.get_state(build, identifier))
@@ -281,7 +286,7 @@ class _BuildCalls:
     async def _collect(self, result: Result) -> FrontendResult | None:
         """Join the results that a returned message refers to; None if there is nothing."""
         build, run, found = self.build, self.bridge.run_definition, {}
-        for key, identifier in references_of(result).items():
+        for key, identifier in list_references(result).items():
             build.check_result(identifier)
             if identifier in build.sources:
                 found[key] = await run(build, build.sources[identifier])
@@ -290,7 +295,7 @@ class _BuildCalls:
             elif not identifier and (f"{CONFIG}/{key}" if key else CONFIG) in result.metadata:
                 found[key] = await run(build, Definition())  # an image, but empty
         if not found:
-            metadata = dict(result.metadata) if build.is_frontend else answers_of(result)
+            metadata = dict(result.metadata) if build.is_frontend else select_answers(result)
             return FrontendResult(metadata=metadata) if metadata else None
         add_config = partial(configure, self.bridge.jobs.builds.images)
         return await self._workers.run(join_results, found, result, add_config)

@@ -1,11 +1,11 @@
-"""What a frontend is asked, and what comes of it."""
+"""The request to a frontend, its result, and the result of the whole build."""
 
 from collections.abc import Callable, Mapping
 
-from sampan.builder.cache import Made
-from sampan.builder.results import State
-from sampan.engine.builds.buildkit.attesting import Facts
-from sampan.engine.builds.buildkit.uploads import Uploads
+from sampan.builder.cache import SolvedStep
+from sampan.builder.results import ImageState
+from sampan.engine.builds.buildkit.attesting import BuildFacts
+from sampan.engine.builds.buildkit.uploads import SessionUploads
 from sampan.engine.builds.buildkit.vertices import Vertices
 from sampan.engine.builds.caches import CacheOption
 from sampan.lib.dataclass import dataclass, field
@@ -18,8 +18,9 @@ from sampan.wire.containers import HostSettings
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BuildCall:
-    """What comes with a frontend's request. `name` is what the result will be called, if known;
-    `imports` and `exports` are build caches."""
+    """The parts of a build that a frontend needs. `name` is the result's future name, if known;
+    `imports` and `exports` are build caches.
+    """
 
     session: str
     vertices: Vertices
@@ -29,7 +30,7 @@ class BuildCall:
     imports: tuple[CacheOption, ...] = ()
     exports: tuple[CacheOption, ...] = ()
     policy: str = ""  # the session that decides about sources
-    uploads: Uploads | None = None
+    uploads: SessionUploads | None = None
     keep: Callable[[SnapshotKey], None] | None = None  # see Workspaces
     host: HostSettings = field(default_factory=HostSettings)  # of definitions, as the next one
     space: str = ""  # see builder/cache_space.py
@@ -45,28 +46,31 @@ class OtherFrontend:
 
 @dataclass(frozen=True, slots=True)
 class FrontendResult:
-    """An image (or nothing), or an answer about the Dockerfile. `answers` are for the client."""
+    """An image (or none), or an answer about the Dockerfile. `answers` are for the client."""
 
-    state: State = field(default_factory=State)
+    state: ImageState = field(default_factory=ImageState)
     epoch_ns: int | None = None
     metadata: Mapping[str, bytes] = field(default_factory=dict)
     answers: Mapping[str, str] = field(default_factory=dict)
-    platforms: Mapping[Platform, State] = field(default_factory=dict)  # if several were asked for
-    facts: Facts | None = None  # for what is to be attested
+    platforms: Mapping[Platform, ImageState] = field(
+        default_factory=dict
+    )  # if several were asked for
+    facts: BuildFacts | None = None  # for what is to be attested
     other: OtherFrontend | None = None  # which is to be asked instead
-    steps: tuple[Made, ...] = ()  # of a definition, for build caches
+    steps: tuple[SolvedStep, ...] = ()  # of a definition, for build caches
     is_llb: bool = False  # the client gives the image's configuration when it returns this
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BuildResult:
-    """An image for each platform. `by_platform`: that is what was asked for, even if it's one;
-    `reference` is the build's, `facts` what may be attested of it."""
+    """An image for each platform, for exporters. `by_platform`: the client asked for a list of
+    platforms, even if of one.
+    """
 
     images: Mapping[Platform, Image]
     by_platform: bool = False
     reference: str = ""
-    facts: Facts | None = None
+    facts: BuildFacts | None = None
     epoch_ns: int | None = None
 
     @property
@@ -75,10 +79,10 @@ class BuildResult:
 
     @property
     def is_index(self) -> bool:
-        """As an image; attestations have no other place."""
+        """Return whether the image needs an index: for platforms, or for attestations."""
         return self.by_platform or self.attested
 
     @property
     def image(self) -> Image:
-        """The only one, or the first."""
+        """The first image."""
         return next(iter(self.images.values()))

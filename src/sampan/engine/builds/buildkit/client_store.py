@@ -36,7 +36,7 @@ class ClientStore:
         self._headers = [(STORE_HEADER, name)]
 
     async def pieces(self, digest: Digest) -> AsyncIterator[bytes]:
-        """Raises CallFailed with what the client says."""
+        """Yield a blob's content. Raises CallFailed with the client's words."""
         async with self._caller.call(READ, self._headers) as exchange:
             await exchange.send(encode(ReadContentRequest(digest)))
             await exchange.finish()
@@ -44,7 +44,7 @@ class ClientStore:
                 yield decode(ReadContentResponse, message).data
 
     async def write(self, digest: Digest, size_bytes: int, data: AsyncIterator[bytes]) -> None:
-        """A blob that is there stays. Raises CallFailed, DataLoss."""
+        """Send a blob, unless the client has it already. Raises CallFailed, DataLoss."""
         with suppress(_Exists):
             await self._write(digest, size_bytes, data)
 
@@ -89,7 +89,7 @@ class _Exists(Exception):
     pass
 
 
-def cache_stores(sessions: Sessions, session: str) -> StoreOf:
+def make_store_finder(sessions: Sessions, session: str) -> StoreOf:
     """Return a function that opens the client's cache directories, or raises Unsupported."""
 
     async def find(path: str) -> BlobStore:

@@ -1,4 +1,4 @@
-"""Containers of those who drive a build: a client that debugs it, or a frontend of its own.
+"""Containers of a client that debugs a build, or of a frontend.
 
     create      results are mounted, writable; what is written there is thrown away at the end
     find        to run programs in it, or to look into its files
@@ -17,14 +17,14 @@ from typing import Any
 from sampan.builder.entitlements import check_step
 from sampan.builder.executor import ExecStep, OwnSettings
 from sampan.builder.given_secrets import Lent
-from sampan.builder.llb.programs import find_root, network_of, plan_mount, target_of
+from sampan.builder.llb.programs import find_root, name_network, plan_mount, resolve_target
 from sampan.builder.ops.exec import make_mount_points
-from sampan.builder.ops.tools import Parts
-from sampan.builder.results import Result, State, state_of
+from sampan.builder.ops.tools import StepTools
+from sampan.builder.results import ImageState, VertexResult, require_state
 from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.left_steps import LeftSteps
-from sampan.engine.builds.buildkit.made_container import MadeContainer, Slot
-from sampan.engine.builds.buildkit.options import DEFAULT_HOSTNAME, host_settings
+from sampan.engine.builds.buildkit.made_container import ClientContainer, ContainerSlot
+from sampan.engine.builds.buildkit.options import DEFAULT_HOSTNAME, parse_host_settings
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.errors import AlreadyExists, Conflict, NotFound
 from sampan.lib.dataclass import dataclass, replace
@@ -35,10 +35,10 @@ _LIMIT = 64  # of one build
 
 log = logging.getLogger(__name__)
 
-FindResult = Callable[[str], Awaitable[Result]]  # by the identifier that the client has
+FindResult = Callable[[str], Awaitable[VertexResult]]  # by the identifier that the client has
 
 
-class NoContainer(NotFound):
+class NoBuildContainer(NotFound):
     def __init__(self, identifier: str) -> None:
         super().__init__(f'container "{identifier}" previously released or not created')
 
@@ -54,7 +54,7 @@ class TooManyContainers(Conflict):
 
 
 def _note_end(holding: "asyncio.Future[None]") -> None:
-    """Nobody may be waiting: the build has ended, and took it along."""
+    """Log a container's failure, since nobody may be waiting for it once the build has ended."""
     if not holding.cancelled() and (error := holding.exception()) is not None:
         log.debug("a client's container ended: %s", error)
 
@@ -64,7 +64,9 @@ class ClientContainers:
     jobs: BuildJobs
 
     def keep_failures(self, build: RunningBuild) -> None:
-        """What failed steps leave can be asked for from now on."""
+        """Keep the snapshots of the build's failed steps from now on, so that they can be
+        mounted.
+        """
         if build.left is None:
             build.stack.enter_context(self.jobs.builds.leases.hold())
             build.left = LeftSteps(self.jobs.builds.snapshots, self.jobs.builds.workers)
@@ -73,14 +75,17 @@ class ClientContainers:
     async def create(
         self, build: RunningBuild, request: NewContainerRequest, find: FindResult
     ) -> None:
-        """Raises ContainerExists, TooManyContainers, NotEntitled, what mounts lack, and CallFailed
-        when the build has ended."""
+        """Make a container with the requested mounts; it runs nothing yet.
+
+        Raises ContainerExists, TooManyContainers, NotEntitled, what mounts lack, and CallFailed
+        when the build has ended.
+        """
         identifier, containers = request.ContainerID, build.containers
         if identifier in containers:
             raise ContainerExists(identifier)
         if len(containers) >= _LIMIT:
             raise TooManyContainers
-        slot = containers[identifier] = Slot()
+        slot = containers[identifier] = ContainerSlot()
         hold = build.within(self._hold, build, request, find, slot)
         slot.holding = asyncio.ensure_future(hold)
         slot.holding.add_done_callback(_note_end)
@@ -94,33 +99,45 @@ class ClientContainers:
                 del containers[identifier]
                 slot.holding.cancel()
 
-    def find(self, build: RunningBuild, identifier: str) -> MadeContainer:
-        """Raises NoContainer."""
+    def find(self, build: RunningBuild, identifier: str) -> ClientContainer:
+        """Return the build's container with that id. Raises NoContainer."""
         slot = build.containers.get(identifier)
         if slot is None or not slot.made.done():
-            raise NoContainer(identifier)
+            raise NoBuildContainer(identifier)
         return slot.made.result()
 
     async def release(self, build: RunningBuild, identifier: str) -> None:
-        """Returns when nothing of it is left. Raises NoContainer."""
+        """Kill a container's programs and remove it; return when nothing is left. Raises
+        NoContainer.
+        """
         slot = build.containers.pop(identifier, None)
         if slot is None or slot.holding is None:
-            raise NoContainer(identifier)
+            raise NoBuildContainer(identifier)
         slot.released.set()
         await asyncio.wait([slot.holding])
 
     async def _hold(
-        self, build: RunningBuild, request: NewContainerRequest, find: FindResult, slot: Slot
+        self,
+        build: RunningBuild,
+        request: NewContainerRequest,
+        find: FindResult,
+        slot: ContainerSlot,
     ) -> None:
         """Make the container, and keep it until it is released."""
         async with self.jobs.open(build.call({})) as job:
-            parts, _ = await job.open_steps(host_settings(build.attributes))
+            parts, _ = await job.open_steps(parse_host_settings(build.attributes))
             await self._fill(parts, request, find, slot, job.lent)
 
     async def _fill(
-        self, parts: Parts, request: NewContainerRequest, find: FindResult, slot: Slot, lent: Lent
+        self,
+        parts: StepTools,
+        request: NewContainerRequest,
+        find: FindResult,
+        slot: ContainerSlot,
+        lent: Lent,
     ) -> None:
-        network = network_of(request.Network)
+        """Prepare the mounts, hand the container to `slot`, and wait until it is released."""
+        network = name_network(request.Network)
         check_step(parts.entitlements, host_network=network == "host", insecure=False)
         root = find_root(request.Mounts)
         others = [mount for mount in request.Mounts if mount is not root]
@@ -128,8 +145,8 @@ class ClientContainers:
             plan_mount(replace(mount, input=place, output=-1), "/", frozenset())
             for place, mount in enumerate(others)
         ]
-        base = state_of(await find(root.resultID)) if root.resultID else State()
-        inputs = [await find(one.resultID) if one.resultID else State() for one in others]
+        base = require_state(await find(root.resultID)) if root.resultID else ImageState()
+        inputs = [await find(one.resultID) if one.resultID else ImageState() for one in others]
         async with (
             parts.step_mounts.prepared(planned, (base, *inputs)) as ready,
             parts.workspaces.writable(base, runs=True) as work,
@@ -150,12 +167,12 @@ class ClientContainers:
             )
             sources = {mount.target: mount.source for mount in ready.mounts}
             roots: list[Path | None] = [
-                work.path if mount is root else sources.get(target_of(mount))
+                work.path if mount is root else sources.get(resolve_target(mount))
                 for mount in request.Mounts
             ]
             async with parts.session.hold(step) as container:
                 slot.made.set_result(
-                    MadeContainer(
+                    ClientContainer(
                         container=container,
                         step=step,
                         roots=roots,

@@ -18,9 +18,9 @@ from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.run_mounts import MountKind
 from sampan.builder.dockerfile.stages import Dockerfile
-from sampan.builder.joined import GivenFiles
+from sampan.builder.joined import FlatTree
 from sampan.builder.named import is_same_name
-from sampan.builder.trees import Tree
+from sampan.builder.trees import FileTree
 from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.engine.builds.buildkit.transfer import fetch
 from sampan.errors import InvalidArgument
@@ -45,7 +45,7 @@ class DockerfileText:
 
 @dataclass(frozen=True, slots=True)
 class ClientFiles:
-    """What one build fetches; the spools go away with it."""
+    """Fetches files from the client for one job; they are removed when the job ends."""
 
     job: BuildJob
     sessions: Mapping[str, str]  # of directories that another session than the build's has
@@ -66,7 +66,9 @@ class ClientFiles:
         return copy
 
     async def dockerfile(self, directory: str, name: str) -> DockerfileText:
-        """Raises DockerfileMissing, EmptyDockerfile."""
+        """Fetch the Dockerfile and its own ignore file from a directory. Raises
+        DockerfileMissing.
+        """
         own_ignore = f"{name}{IGNORE_FILE}"
         lower = name.lower()
         tree = await self._fetch(
@@ -76,17 +78,17 @@ class ClientFiles:
             only=list(dict.fromkeys((name, own_ignore, lower))),
         )
         for wanted in dict.fromkeys((name, lower)):
-            text = _text(tree, wanted)
+            text = _find_text(tree, wanted)
             if text is not None:
-                return DockerfileText(wanted, text, _text(tree, own_ignore))
+                return DockerfileText(wanted, text, _find_text(tree, own_ignore))
         raise DockerfileMissing(name)
 
     async def ignore_rules(self, directory: str) -> str:
-        """The text of `.dockerignore`; empty when there is none."""
+        """Fetch the text of `.dockerignore`; return "" if there is none."""
         tree = await self._fetch(
             f"[internal] load {IGNORE_FILE}", "transferring context:", directory, only=[IGNORE_FILE]
         )
-        return _text(tree, IGNORE_FILE) or ""
+        return _find_text(tree, IGNORE_FILE) or ""
 
     async def directory(
         self,
@@ -97,6 +99,7 @@ class ClientFiles:
         without: Sequence[str] = (),
         within: Sequence[str] = (),
     ) -> ContextTree:
+        """Fetch a directory, reusing its last copy; see transfer.fetch for the patterns."""
         copy = await self._open_copy(directory)
         return await self._fetch(
             title, "transferring context:", directory, only, without, within=within, copy=copy
@@ -138,8 +141,11 @@ class ClientFiles:
 
 
 class FetchedContext:
-    """See ops.source.Context. `only` are the paths that the Dockerfile names, None for all;
-    `ignore` is None for a directory whose own ignore file has still to be fetched."""
+    """A client's directory, fetched when a step first needs it (ops.source.Context).
+
+    `only` are the paths that the Dockerfile names, None for all; `ignore` is None if the ignore
+    file has still to be fetched.
+    """
 
     def __init__(
         self, files: ClientFiles, directory: str, *, ignore: str | None, only: Sequence[str] | None
@@ -151,13 +157,13 @@ class FetchedContext:
         self._trees: dict[bool, ContextTree] = {}
 
     def narrow(self, only: Sequence[str] | None) -> None:
-        """To what turns out to be needed; before anything was fetched."""
+        """Fetch only these paths, or all with None. Call it before the first fetch."""
         self._only = only
 
-    async def tree(self, *, whole: bool) -> Tree:
+    async def tree(self, *, whole: bool) -> FileTree:
         whole = whole or self._only is None
         if not whole and not self._only:
-            return GivenFiles()  # nothing is named, and no path at all would mean everything
+            return FlatTree()  # nothing is named, and no path at all would mean everything
         if whole not in self._trees:
             if self._ignore is None:
                 self._ignore = await self._files.ignore_rules(self._directory)
@@ -166,7 +172,7 @@ class FetchedContext:
                 "[internal] load build context",
                 self._directory,
                 only=[] if whole else self._only or [],
-                without=ignore_patterns(self._ignore),
+                without=list_ignore_patterns(self._ignore),
             )
             if rules and self._ignore not in tree.known:
                 # Links that lead to an excluded path bring it along.
@@ -175,45 +181,47 @@ class FetchedContext:
         return self._trees[whole]
 
 
-def ignore_patterns(text: str) -> list[str]:
-    """The lines that count, as clients take them."""
+def list_ignore_patterns(text: str) -> list[str]:
+    """Return the lines of an ignore file without comments and blank lines."""
     lines = (line.strip() for line in text.removeprefix("\ufeff").splitlines())
     return [line for line in lines if line and not line.startswith("#")]
 
 
-def named_paths(file: Dockerfile, name: str = "") -> list[str] | None:
-    """The paths of the context that instructions name, or of the one that the client calls `name`;
-    None when that can't be known yet."""
+def list_named_paths(file: Dockerfile, name: str = "") -> list[str] | None:
+    """Return the paths that instructions read from the context, or from the context `name`.
+
+    Return None if all of it is needed, or if variables hide the paths.
+    """
     found: dict[str, None] = {}
     for stage in file.stages:
         for step in stage.instructions:
-            for source in _context_sources(step, name):
+            for source in _list_sources(step, name):
                 path = source.lstrip("/")
-                path = _before_any_depth(path.removeprefix("./").replace("/./", "/"))
+                path = _cut_at_any_depth(path.removeprefix("./").replace("/./", "/"))
                 if "$" in path or path.strip("./") == "" or ".." in path.split("/"):
                     return None
                 found[path] = None
     return list(found)
 
 
-def _before_any_depth(path: str) -> str:
-    """Clients take `**` for the name of one folder: all below the folder in front of it is sent."""
+def _cut_at_any_depth(path: str) -> str:
+    """Return the path up to its first `**`, which clients would take for one folder's name."""
     parts = path.split("/")
     found = next((at for at, part in enumerate(parts) if "**" in part), len(parts))
     return "/".join(parts[:found])
 
 
 def _is_from(source_name: str, name: str) -> bool:
-    """`source_name` is what --from or from= says."""
+    """Return whether `--from=source_name` means the context `name`; "" is the main one."""
     return is_same_name(source_name, name) if name and source_name else source_name == name
 
 
-def _context_sources(step: kinds.Instruction, name: str) -> list[str]:
-    """As written; empty for the whole context."""
-    if isinstance(step, kinds.Copy) and _is_from(step.from_stage, name):
+def _list_sources(step: kinds.Instruction, name: str) -> list[str]:
+    """Return the paths, as written, that an instruction reads from the context `name`."""
+    if isinstance(step, kinds.CopyInstruction) and _is_from(step.from_stage, name):
         inline = {heredoc.word for heredoc in step.heredocs}
         return [one for one in step.sources if one not in inline and "://" not in one]
-    if isinstance(step, kinds.Run):
+    if isinstance(step, kinds.RunInstruction):
         return [
             mount.source
             for mount in step.mounts
@@ -224,7 +232,7 @@ def _context_sources(step: kinds.Instruction, name: str) -> list[str]:
     return []
 
 
-def _text(tree: ContextTree, name: str) -> str | None:
+def _find_text(tree: ContextTree, name: str) -> str | None:
     try:
         return tree.read_text(name)
     except (ContextFileMissing, ContextPathForbidden, NotAFile):

@@ -1,4 +1,4 @@
-"""Failures of steps that are told when somebody wants the result, as BuildKit's are.
+"""Failures of steps that are reported when the result is used, as BuildKit's are.
 
 Clients that debug a build need a result that they can ask about, and the failure's details. So a
 program's failure gets a name in the place of a result, and whoever uses that is told. Results go
@@ -9,7 +9,7 @@ from collections import OrderedDict
 from collections.abc import Iterable
 
 from sampan.engine.builds.buildkit.left_steps import DETAIL, find_left
-from sampan.engine.builds.buildkit.named import failed_definition, find_failed
+from sampan.engine.builds.buildkit.named import define_failure, find_failed
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.lib.ids import random_id
 from sampan.rpc.calls import CallFailed
@@ -21,13 +21,16 @@ _DETAIL_BYTES = 256 << 10  # it travels in a header
 
 
 class DeferredFailures:
-    """Of all builds; in memory only."""
+    """The latest deferred failures of all builds, in memory."""
 
     def __init__(self) -> None:
         self._known: OrderedDict[str, Status] = OrderedDict()
 
     def defer(self, build: RunningBuild, error: CallFailed, *, at_once: bool) -> Result:
-        """Raises `error` if it isn't a program's, or is wanted `at_once`."""
+        """Remember a program's failure, and return a result that stands for it.
+
+        Raises `error` if it isn't a program's, or is wanted `at_once`.
+        """
         details = error.status.details
         if all(one.type_url != DETAIL for one in details):  # else it comes from another build
             step = find_left(error)
@@ -43,10 +46,10 @@ class DeferredFailures:
         build.failures[name] = self._known[name] = error.status  # the error holds the whole build
         while len(self._known) > _REMEMBERED:
             self._known.popitem(last=False)
-        return Result(ref=Ref(name, failed_definition(name)))
+        return Result(ref=Ref(name, define_failure(name)))
 
     def check(self, definitions: Iterable[Definition]) -> None:
-        """Raises the failure that one of them stands for."""
+        """Raise the failure that one of the definitions stands for, if any does."""
         for definition in definitions:
             if (name := find_failed(definition)) in self._known:
                 raise CallFailed(self._known[name])

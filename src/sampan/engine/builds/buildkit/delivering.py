@@ -1,4 +1,4 @@
-"""Brings a built image to where its user wants it besides the store: registries, archives, layouts.
+"""Exports a built image to registries, archives and OCI layouts.
 
 push=true                  with the credentials of the client
 registry.insecure=true     a registry without TLS, or with a certificate that nobody vouches for
@@ -17,8 +17,8 @@ import msgspec
 from sampan.engine.builds.buildkit.client_store import ClientStore
 from sampan.engine.builds.buildkit.exporter_attributes import is_off, is_on
 from sampan.engine.builds.buildkit.lending import SessionCredentials
-from sampan.engine.builds.buildkit.naming import names_of
-from sampan.engine.builds.buildkit.publishing import Published
+from sampan.engine.builds.buildkit.naming import list_names
+from sampan.engine.builds.buildkit.publishing import StoredResult
 from sampan.engine.builds.buildkit.sending import NoOutput, send_bytes
 from sampan.engine.builds.buildkit.sessions import Sessions
 from sampan.engine.builds.buildkit.vertices import VertexProgress
@@ -55,14 +55,14 @@ class Deliverer:
         session: str,
         vertex: VertexProgress,
     ) -> dict[str, str]:
-        """One after the other; the answers of the last."""
+        """Push the image under each name in turn; return the client's answers for the last."""
         answer: dict[str, str] = {}
         for name in names:
             digest = await self._push(found, name, exporter, session, vertex)
             if digest:
                 found = Named(found.image, digest)
                 top = await self.workers.run(self.images.tops.descriptor, digest)
-                answer = answer_of(top) if top is not None else {"containerimage.digest": digest}
+                answer = make_answer(top) if top is not None else {"containerimage.digest": digest}
         return answer
 
     async def _push(
@@ -73,7 +73,7 @@ class Deliverer:
         session: str,
         vertex: VertexProgress,
     ) -> Digest | None:
-        """What the registry has it as."""
+        """Push the image under one name, and return its digest in the registry."""
         credentials = await SessionCredentials(partial(self.sessions.get, session)).for_domain(
             name.domain
         )
@@ -91,12 +91,14 @@ class Deliverer:
         return told.get("Digest")
 
     async def send(
-        self, published: Published, exporter: Exporter, number: int, session: str
+        self, published: StoredResult, exporter: Exporter, number: int, session: str
     ) -> dict[str, str]:
-        """To the client. Raises what that says."""
+        """Send the image to the client, as an archive or blob by blob; return the answers for
+        it.
+        """
         caller = await self.sessions.get(session)
-        names = names_of(exporter)
-        copy = await self.workers.run(self._copy_of, published, names)
+        names = list_names(exporter)
+        copy = await self.workers.run(self._find_blobs, published, names)
         if is_off(exporter, "tar"):
             if not caller.supports(WRITE):
                 raise NoOutput
@@ -109,9 +111,9 @@ class Deliverer:
             write = partial(self._write_archive, copy)
             await send_bytes(caller, number, produced(write))
         named = {"image.name": ",".join(map(str, names))} if names else {}
-        return {**answer_of(published.top), **named}
+        return {**make_answer(published.top), **named}
 
-    def _copy_of(self, published: Published, names: Sequence[Reference]) -> PublishedCopy:
+    def _find_blobs(self, published: StoredResult, names: Sequence[Reference]) -> PublishedCopy:
         copy = find_copy(self.images, self.content, published.found, names)
         assert copy is not None  # all of it was written a moment ago, and is leased
         return replace(copy, top=published.top)
@@ -120,8 +122,8 @@ class Deliverer:
         self.saver.save([], out, [copy])
 
 
-def answer_of(top: Descriptor) -> dict[str, str]:
-    """What clients are told of it."""
+def make_answer(top: Descriptor) -> dict[str, str]:
+    """Return the entries of the exporter's response that describe the top manifest."""
     return {
         "containerimage.digest": top.digest,
         "containerimage.descriptor": b64encode(msgspec.json.encode(top)).decode(),
@@ -129,7 +131,7 @@ def answer_of(top: Descriptor) -> dict[str, str]:
 
 
 def _show_push(item: Mapping[str, Any], name: Reference, vertex: VertexProgress) -> None:
-    """Rows of layers that are being sent."""
+    """Show one progress object of a push as a layer's status line."""
     detail = item.get("progressDetail") or {}
     layer, text = str(item.get("id", "")), str(item.get("status", ""))
     if not layer or text in {"Preparing", "Waiting"}:

@@ -1,4 +1,4 @@
-"""The frontend requests frontend.targets and frontend.outline: what a Dockerfile offers.
+"""The frontend requests frontend.targets and frontend.outline, which describe a Dockerfile.
 
     docker build --call=targets .     its stages
     docker build --call=outline .     arguments, secrets and agents that a target takes
@@ -16,8 +16,8 @@ from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.dockerfile.expand import expand
 from sampan.builder.dockerfile.run_mounts import Expand, MountKind, RunMount, resolve_mount
 from sampan.builder.dockerfile.source import SourceRange
-from sampan.builder.dockerfile.stages import Dockerfile, Stage
-from sampan.engine.builds.buildkit.linting import LINT_REQUEST, VERSION, Place, Span
+from sampan.builder.dockerfile.stages import Dockerfile, DockerfileStage
+from sampan.engine.builds.buildkit.linting import LINT_REQUEST, VERSION, LintPosition, LintSpan
 
 TARGETS_REQUEST, OUTLINE_REQUEST = "frontend.targets", "frontend.outline"
 
@@ -26,7 +26,7 @@ QUESTIONS = frozenset({LINT_REQUEST, OUTLINE_REQUEST, TARGETS_REQUEST})
 
 
 class _Location(msgspec.Struct, frozen=True):
-    ranges: list[Span]
+    ranges: list[LintSpan]
 
 
 class _Target(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -67,15 +67,16 @@ class _Outline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     sources: list[bytes] = []
 
 
-def targets_metadata(file: Dockerfile, text: str) -> Mapping[str, bytes]:
+def describe_targets(file: Dockerfile, text: str) -> Mapping[str, bytes]:
+    """Return the answer that lists the file's stages."""
     found = [
         _Target(
             name=stage.name,
             default=stage is file.stages[-1],
-            description=_description(file, stage.base.where, stage.name),
+            description=_find_description(file, stage.base.where, stage.name),
             base=stage.base.base,
             platform=stage.base.platform,
-            location=_location(stage.base.where),
+            location=_locate(stage.base.where),
         )
         for stage in file.stages
     ]
@@ -83,13 +84,15 @@ def targets_metadata(file: Dockerfile, text: str) -> Mapping[str, bytes]:
     for one in found:
         name = f"{one.name} (default)" if one.default and one.name else one.name or "(default)"
         rows.append((name if one.name or one.default else "", one.description))
-    return _metadata(_Targets(found, [_bytes(text)]), _table(rows))
+    return _make_metadata(_Targets(found, [_encode_text(text)]), _render_table(rows))
 
 
-def outline_metadata(
+def describe_outline(
     file: Dockerfile, text: str, given: Mapping[str, str | None], target: str
 ) -> Mapping[str, bytes]:
-    """Raises TargetNotFound."""
+    """Return the answer that lists a target's arguments, secrets and agents. Raises
+    TargetNotFound.
+    """
     index = file.up_to(target)
     bases = [stage.base.base for stage in file.stages]
     stages = file.needed(index, bases)
@@ -100,22 +103,22 @@ def outline_metadata(
     mounts = [
         pair
         for one in stages
-        for pair in _mounts(one, lambda word: expand(word, values, file.escape))
+        for pair in _list_mounts(one, lambda word: expand(word, values, file.escape))
     ]
     stage = file.stages[index]
     outline = _Outline(
         name=stage.name,
-        description=_description(file, stage.base.where, stage.name),
-        args=sorted(args.found.values(), key=_line),
-        secrets=_lent(mounts, MountKind.SECRET),
-        ssh=_lent(mounts, MountKind.SSH),
-        sources=[_bytes(text)],
+        description=_find_description(file, stage.base.where, stage.name),
+        args=sorted(args.found.values(), key=_get_line),
+        secrets=_list_lent(mounts, MountKind.SECRET),
+        ssh=_list_lent(mounts, MountKind.SSH),
+        sources=[_encode_text(text)],
     )
-    return _metadata(outline, _outline_text(outline))
+    return _make_metadata(outline, _render_outline(outline))
 
 
 class _Arguments:
-    """`found` are those that the stages use, by name."""
+    """Collects the arguments that stages use in `found`, by name."""
 
     def __init__(self, file: Dockerfile, given: Mapping[str, str | None]) -> None:
         self.found: dict[str, _Arg] = {}
@@ -125,10 +128,11 @@ class _Arguments:
         values: dict[str, str] = {}
         for instruction in file.global_args:
             for name, default in instruction.names:
-                arg = self._global[name] = self._arg(instruction, name, default, values)
+                arg = self._global[name] = self._describe_arg(instruction, name, default, values)
                 values[name] = arg.value
 
-    def use(self, stage: Stage) -> None:
+    def use(self, stage: DockerfileStage) -> None:
+        """Add the arguments that a stage declares, or that its FROM line names."""
         for name, arg in self._global.items():
             if f"${name}" in stage.base.text or f"${{{name}" in stage.base.text:
                 self.found[name] = arg
@@ -137,13 +141,13 @@ class _Arguments:
             if not isinstance(instruction, kinds.Arg):
                 continue
             for name, default in instruction.names:
-                arg = self._arg(instruction, name, default, values)
+                arg = self._describe_arg(instruction, name, default, values)
                 if default is None:
                     arg = self._global.get(name, arg)
                 values[name] = arg.value
                 self.found.setdefault(name, arg)
 
-    def _arg(
+    def _describe_arg(
         self, instruction: kinds.Arg, name: str, default: str | None, values: Mapping[str, str]
     ) -> _Arg:
         value = self._given.get(name)
@@ -151,30 +155,33 @@ class _Arguments:
             value = expand(default or "", values, self._file.escape)
         return _Arg(
             name=name,
-            description=_description(self._file, instruction.where, name),
+            description=_find_description(self._file, instruction.where, name),
             value=value,
-            location=_location(instruction.where),
+            location=_locate(instruction.where),
         )
 
 
-def _mounts(stage: Stage, expanded: Expand) -> Iterator[tuple[RunMount, SourceRange]]:
+def _list_mounts(
+    stage: DockerfileStage, expanded: Expand
+) -> Iterator[tuple[RunMount, SourceRange]]:
     for instruction in stage.instructions:
-        if isinstance(instruction, kinds.Run):
+        if isinstance(instruction, kinds.RunInstruction):
             for fields in instruction.mounts:
                 yield resolve_mount(fields, expanded), instruction.where
 
 
-def _lent(mounts: list[tuple[RunMount, SourceRange]], kind: MountKind) -> list[_Lent]:
+def _list_lent(mounts: list[tuple[RunMount, SourceRange]], kind: MountKind) -> list[_Lent]:
     found: dict[str, _Lent] = {}
     for mount, where in mounts:
         if mount.kind is kind:
             name = mount.id or ("default" if kind is MountKind.SSH else mount.target.split("/")[-1])
-            lent = _Lent(name=name, required=mount.required, location=_location(where))
+            lent = _Lent(name=name, required=mount.required, location=_locate(where))
             found.setdefault(name, lent)
     return list(found.values())
 
 
-def _description(file: Dockerfile, where: SourceRange, name: str) -> str:
+def _find_description(file: Dockerfile, where: SourceRange, name: str) -> str:
+    """Return the comment above an instruction that begins with `name`, without the name."""
     comment = next((node.comment for node in file.nodes if node.where == where), "")
     if not name:
         return ""
@@ -182,19 +189,19 @@ def _description(file: Dockerfile, where: SourceRange, name: str) -> str:
     return next(lines, "").removeprefix(f"{name} ")
 
 
-def _line(arg: _Arg) -> int:
+def _get_line(arg: _Arg) -> int:
     return arg.location.ranges[0].start.line if arg.location is not None else 0
 
 
-def _location(where: SourceRange) -> _Location:
-    return _Location([Span(Place(where.first_line), Place(where.last_line))])
+def _locate(where: SourceRange) -> _Location:
+    return _Location([LintSpan(LintPosition(where.first_line), LintPosition(where.last_line))])
 
 
-def _bytes(text: str) -> bytes:
+def _encode_text(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
 
 
-def _metadata(result: object, text: str) -> Mapping[str, bytes]:
+def _make_metadata(result: object, text: str) -> Mapping[str, bytes]:
     return {
         "result.json": msgspec.json.format(msgspec.json.encode(result)),
         "result.txt": text.encode("utf-8", "replace"),
@@ -202,23 +209,23 @@ def _metadata(result: object, text: str) -> Mapping[str, bytes]:
     }
 
 
-def _outline_text(outline: _Outline) -> str:
+def _render_outline(outline: _Outline) -> str:
     parts = []
     if outline.name or outline.description:
         rows = [("TARGET:", outline.name or "(default)")]
         rows += [("DESCRIPTION:", outline.description)] if outline.description else []
-        parts.append(_table(rows))
+        parts.append(_render_table(rows))
     if outline.args:
         args = [(one.name, one.value, one.description) for one in outline.args]
-        parts.append(_table([("BUILD ARG", "VALUE", "DESCRIPTION"), *args]))
+        parts.append(_render_table([("BUILD ARG", "VALUE", "DESCRIPTION"), *args]))
     for title, lent in (("SECRET", outline.secrets), ("SSH", outline.ssh)):
         if lent:
             needed = [(one.name, "true" if one.required else "") for one in lent]
-            parts.append(_table([(title, "REQUIRED"), *needed]))
+            parts.append(_render_table([(title, "REQUIRED"), *needed]))
     return "\n".join(parts)
 
 
-def _table(rows: Sequence[Sequence[str]]) -> str:
+def _render_table(rows: Sequence[Sequence[str]]) -> str:
     widths = [max(map(len, column)) + 3 for column in zip(*rows, strict=True)]
     cells = (
         "".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)) for row in rows

@@ -4,18 +4,18 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
-from sampan.builder.results import State
+from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.attesting import (
     SBOM_TYPE,
-    Attested,
-    Facts,
+    AttestationOptions,
+    BuildFacts,
     make_provenance,
     make_statement,
     name_subjects,
 )
 from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.sbom.document import make_document
-from sampan.engine.builds.sbom.scan import Found, read_packages
+from sampan.engine.builds.sbom.scan import ScannedPackages, read_packages
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.workers import Workers
 from sampan.oci.digest import Digest
@@ -26,12 +26,12 @@ from sampan.store.index_writer import Attestation
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Evidence:
-    """`reference` is the build's; `packages` are those of its images, by their ids."""
+class Attester:
+    """Makes the attestations of the build `reference`; `packages` are by image id."""
 
-    facts: Facts | None = None
+    facts: BuildFacts | None = None
     reference: str = ""
-    packages: Mapping[Digest, Found] = field(default_factory=dict)
+    packages: Mapping[Digest, ScannedPackages] = field(default_factory=dict)
 
     def attest(
         self,
@@ -41,11 +41,13 @@ class Evidence:
         names: Sequence[Reference],
         platform: Platform,
     ) -> tuple[Attestation, ...]:
-        """`platform` is what was asked for. Blocks on the disk."""
+        """Return the attestations about an image's manifest, for the requested `platform`.
+        Blocks.
+        """
         subjects = name_subjects(image, manifest, names)
         return tuple(
             Attestation(kind, make_statement(kind, one, subjects))
-            for _, kind, one in self._predicates(images, image, platform)
+            for _, kind, one in self._list_predicates(images, image, platform)
         )
 
     def tell_of_files(
@@ -55,23 +57,25 @@ class Evidence:
         platform: Platform,
         files: Callable[[], Mapping[str, str]],
     ) -> dict[str, bytes]:
-        """Statements by the names of the files that they become. `files` are those that they are
-        about, with their sha256: asked for if there is anything to tell. Blocks on the disk."""
-        predicates = self._predicates(images, image, platform)
+        """Return the statements about exported files, by file name. Blocks.
+
+        `files` returns the files' sha256 by path; it is called only if there is a statement.
+        """
+        predicates = self._list_predicates(images, image, platform)
         subjects = files() if predicates else {}
         return {
             name: msgspec.json.format(make_statement(kind, one, subjects))
             for name, kind, one in predicates
         }
 
-    def _predicates(
+    def _list_predicates(
         self, images: ImageStore, image: Image, platform: Platform
     ) -> list[tuple[str, str, object]]:
-        """With the names of the files that they become, and their types."""
+        """Return file name, type and content of each predicate."""
         told: list[tuple[str, str, object]] = []
         if self.facts is not None and self.facts.attested.provenance:
             facts = self.facts.of_platform(platform)
-            digests = {name: _digest_of(images, one) for name, one in facts.bases.items()}
+            digests = {name: _find_digest(images, one) for name, one in facts.bases.items()}
             kind, predicate = make_provenance(facts, reference=self.reference, digests=digests)
             told.append((facts.attested.filename, kind, predicate))
         if image.id in self.packages:
@@ -83,23 +87,23 @@ class Evidence:
         return told
 
 
-async def gather(
-    facts: Facts | None,
+async def make_attester(
+    facts: BuildFacts | None,
     images: Iterable[Image],
     *,
     reference: str,
     builds: Builds,
     workers: Workers,
-) -> Evidence:
-    """Looks through the images if a list of packages is wanted."""
+) -> Attester:
+    """Return the build's attester; scan the images first if the built-in SBOM is wanted."""
     packages = {}
-    attested = Attested() if facts is None else facts.attested
+    attested = AttestationOptions() if facts is None else facts.attested
     for image in images if attested.sbom and not attested.generator else ():
-        async with builds.files_of(State(image)) as tree:
+        async with builds.files_of(ImageState(image)) as tree:
             packages[image.id] = await read_packages(tree, workers)
-    return Evidence(facts=facts, reference=reference, packages=packages)
+    return Attester(facts=facts, reference=reference, packages=packages)
 
 
-def _digest_of(images: ImageStore, base: Image) -> str:
-    """As a registry knows it."""
+def _find_digest(images: ImageStore, base: Image) -> str:
+    """Return the digest by which a registry knows the image, or ""."""
     return images.tops.of_image(base.id) or ""

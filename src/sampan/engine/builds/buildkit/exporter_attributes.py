@@ -1,4 +1,4 @@
-"""What clients may say of an exporter: each attribute has its effect, or is refused by its name.
+"""The attributes of exporters: each has its effect, or is refused by its name.
 
 An attribute that would change what is written and can't is an error before anything is built: a
 pushed image without the annotations or the compression that were asked for is found out too late.
@@ -77,7 +77,9 @@ class AttributeUnsupported(Unsupported):
 
 
 def check_attributes(exporter: Exporter) -> None:
-    """Raises AttributeUnsupported."""
+    """Check that the exporter's type supports each attribute and value. Raises
+    AttributeUnsupported.
+    """
     allowed = next(known for kinds, known in _ALLOWED.items() if exporter.Type in kinds)
     for name, value in exporter.Attrs.items():
         if is_annotation(name) and exporter.Type not in FILES:
@@ -90,20 +92,23 @@ def check_attributes(exporter: Exporter) -> None:
 
 
 def form_of(exporter: Exporter) -> Form:
-    """Raises BadForm for values that don't go together."""
+    """Return the requested compression and media types. Raises BadForm for values that don't go
+    together.
+    """
     is_oci = "oci-mediatypes" not in exporter.Attrs or is_on(exporter, "oci-mediatypes")
     return parse_form(exporter.Attrs, is_oci=is_oci)
 
 
 def has_form(exporter: Exporter) -> bool:
-    """Whether the client cares how the image is written."""
+    """Return whether the client asks for a compression or for media types."""
     return any(name in exporter.Attrs for name in _FORMS)
 
 
 def is_on(exporter: Exporter, name: str) -> bool:
+    """Return whether a switch is given and on; one without a value is on."""
     return name in exporter.Attrs and exporter.Attrs[name] in _TRUE
 
 
 def is_off(exporter: Exporter, name: str) -> bool:
-    """By the client's word: without any it isn't."""
+    """Return whether a switch is given and off."""
     return exporter.Attrs.get(name) in _FALSE

@@ -1,4 +1,4 @@
-"""What becomes of a build's result.
+"""Exports a build's result.
 
     moby, image    names in the store (naming.py); with push=true in their registries too
     local, tar     its files, for the client (files_export.py)
@@ -14,8 +14,8 @@ from functools import partial
 
 from sampan.engine.builds.buildkit.annotations import annotations_of
 from sampan.engine.builds.buildkit.build_call import BuildResult
-from sampan.engine.builds.buildkit.delivering import Deliverer, answer_of
-from sampan.engine.builds.buildkit.evidence import Evidence, gather
+from sampan.engine.builds.buildkit.delivering import Deliverer, make_answer
+from sampan.engine.builds.buildkit.evidence import Attester, make_attester
 from sampan.engine.builds.buildkit.exporter_attributes import (
     FILES,
     TO_STORE,
@@ -26,7 +26,7 @@ from sampan.engine.builds.buildkit.exporter_attributes import (
 )
 from sampan.engine.builds.buildkit.files_export import FilesExporter
 from sampan.engine.builds.buildkit.naming import plan_naming
-from sampan.engine.builds.buildkit.publishing import ManifestWriter, Publisher
+from sampan.engine.builds.buildkit.publishing import ManifestWriter, ResultWriter
 from sampan.engine.builds.buildkit.vertices import VertexProgress, Vertices
 from sampan.engine.builds.builds import Builds
 from sampan.engine.images.tag import Tagger
@@ -49,8 +49,8 @@ class ExporterUnsupported(Unsupported):
         super().__init__(f"exporter {kind!r} is not supported by this engine")
 
 
-def exporters_of(request: SolveRequest) -> list[Exporter]:
-    """Raises Unsupported before anything is built."""
+def list_exporters(request: SolveRequest) -> list[Exporter]:
+    """Return the request's exporters, checked. Raises Unsupported, InvalidArgument."""
     found = list(request.Exporters)
     if not found and request.ExporterDeprecated:
         found = [Exporter(request.ExporterDeprecated, request.ExporterAttrsDeprecated)]
@@ -65,13 +65,13 @@ def exporters_of(request: SolveRequest) -> list[Exporter]:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class ResultExporter:
-    """Tells the build's watchers what it does."""
+    """Runs the exporters of a build, and shows their progress."""
 
     tagger: Tagger
     builds: Builds
     files: FilesExporter
     deliverer: Deliverer
-    publisher: Publisher
+    publisher: ResultWriter
     manifests: ManifestWriter
     workers: Workers
 
@@ -83,8 +83,11 @@ class ResultExporter:
         session: str,
         vertices: Vertices,
     ) -> Mapping[str, str]:
-        """Raises what pushing raises, or what the client says."""
-        evidence = await gather(
+        """Run each exporter, and return the response for the client.
+
+        Raises the failures of the registry or the client.
+        """
+        evidence = await make_attester(
             result.facts if result.attested else None,
             result.images.values(),
             reference=result.reference,
@@ -102,34 +105,37 @@ class ResultExporter:
                 if exporter.Type in FILES:
                     await self.files.send(result, evidence, exporter, number, session)
                 elif exporter.Type in TO_STORE:
-                    answer |= await self._to_store(result, evidence, exporter, session, vertex)
+                    answer |= await self._store(result, evidence, exporter, session, vertex)
                 else:
-                    answer |= await self._to_client(result, evidence, exporter, number, session)
+                    answer |= await self._send_to_client(
+                        result, evidence, exporter, number, session
+                    )
         return answer
 
-    async def _to_client(
+    async def _send_to_client(
         self,
         result: BuildResult,
-        evidence: Evidence,
+        evidence: Attester,
         exporter: Exporter,
         number: int,
         session: str,
     ) -> dict[str, str]:
-        """No name of it stays here."""
+        """Send the image as an archive or a layout; it gets no name here."""
         with self.builds.leases.hold() as lease:
             write = partial(self.publisher.write, result, exporter, evidence, lease)
             return await self.deliverer.send(
                 await self.workers.run(write), exporter, number, session
             )
 
-    async def _to_store(
+    async def _store(
         self,
         result: BuildResult,
-        evidence: Evidence,
+        evidence: Attester,
         exporter: Exporter,
         session: str,
         vertex: VertexProgress,
     ) -> dict[str, str]:
+        """Give the image its names here, push it if that is asked for, and return the answers."""
         vertex.status("exporting layers", done=True)
         naming, answer = plan_naming(exporter), {}
         for image in result.images.values():
@@ -142,7 +148,7 @@ class ResultExporter:
                 published = await self.workers.run(write)
                 kind = "manifest list" if result.is_index else "manifest"
                 vertex.status(f"exporting {kind} {published.top.digest}", done=True)
-                answer, found = answer_of(published.top), published.found
+                answer, found = make_answer(published.top), published.found
             else:
                 vertex.status(f"writing image {result.image.id}", done=True)
                 found = Named(await self._describe(result.image, exporter))

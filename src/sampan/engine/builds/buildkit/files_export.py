@@ -11,11 +11,11 @@ from contextlib import AsyncExitStack
 from functools import partial
 
 from sampan.builder.directory import DirectoryTree
-from sampan.builder.joined import GivenFiles, JoinedTree, MergedTree
-from sampan.builder.results import State
-from sampan.builder.trees import Tree, walk
+from sampan.builder.joined import FlatTree, JoinedTree, MergedTree
+from sampan.builder.results import ImageState
+from sampan.builder.trees import FileTree, walk
 from sampan.engine.builds.buildkit.build_call import BuildResult
-from sampan.engine.builds.buildkit.evidence import Evidence
+from sampan.engine.builds.buildkit.evidence import Attester
 from sampan.engine.builds.buildkit.exporter_attributes import is_on
 from sampan.engine.builds.buildkit.sending import send_bytes, send_files, write_tar
 from sampan.engine.builds.buildkit.sessions import Sessions
@@ -40,12 +40,12 @@ class FilesExporter:
     async def send(
         self,
         result: BuildResult,
-        evidence: Evidence,
+        evidence: Attester,
         exporter: Exporter,
         number: int,
         session: str,
     ) -> None:
-        """Raises FileTwice, and what the client says."""
+        """Send the result's files to the client. Raises FileTwice, and the client's failure."""
         caller = await self.sessions.get(session)
         async with AsyncExitStack() as stack:
             tree = await self._join(result, evidence, exporter, stack)
@@ -66,17 +66,20 @@ class FilesExporter:
             )
 
     async def _join(
-        self, result: BuildResult, evidence: Evidence, exporter: Exporter, stack: AsyncExitStack
-    ) -> Tree:
+        self, result: BuildResult, evidence: Attester, exporter: Exporter, stack: AsyncExitStack
+    ) -> FileTree:
+        """Return one tree with the files of all platforms, and their attestations."""
         splits = result.by_platform
         if "platform-split" in exporter.Attrs:
             splits = is_on(exporter, "platform-split")
-        trees: dict[str, Tree] = {}
+        trees: dict[str, FileTree] = {}
         for platform, image in result.images.items():
-            folder = _folder_of(platform)
-            tree: Tree = await stack.enter_async_context(self.builds.files_of(State(image)))
+            folder = _name_folder(platform)
+            tree: FileTree = await stack.enter_async_context(
+                self.builds.files_of(ImageState(image))
+            )
             if result.attested:
-                told = await self.workers.run(self._tell, tree, evidence, platform, image)
+                told = await self.workers.run(self._attest_files, tree, evidence, platform, image)
                 suffix = f".{folder}" if len(result.images) > 1 and not splits else ""
                 named = _lay_out(told, exporter, suffix)
                 tree = await self.workers.run(MergedTree, {folder: tree, "attestations": named})
@@ -87,9 +90,11 @@ class FilesExporter:
             return next(iter(trees.values()))
         return await self.workers.run(MergedTree, trees)
 
-    def _tell(
-        self, tree: Tree, evidence: Evidence, platform: Platform, image: Image
+    def _attest_files(
+        self, tree: FileTree, evidence: Attester, platform: Platform, image: Image
     ) -> dict[str, bytes]:
+        """Return the statements about the tree's files, by file name. Blocks."""
+
         def files() -> dict[str, str]:
             entries = walk(tree, "")
             return {one.name: tree.digest(one) for one in entries if one.kind is Kind.REGULAR}
@@ -97,13 +102,13 @@ class FilesExporter:
         return evidence.tell_of_files(self.builds.images, image, platform, files)
 
 
-def _folder_of(platform: Platform) -> str:
+def _name_folder(platform: Platform) -> str:
     return str(platform).replace("/", "_")
 
 
-def _lay_out(statements: Mapping[str, bytes], exporter: Exporter, suffix: str) -> Tree:
+def _lay_out(statements: Mapping[str, bytes], exporter: Exporter, suffix: str) -> FileTree:
     """Return attestations as files, with the exporter's prefix and `suffix` in their names."""
-    prefix, files = exporter.Attrs.get("attestation-prefix", ""), GivenFiles()
+    prefix, files = exporter.Attrs.get("attestation-prefix", ""), FlatTree()
     for name, text in statements.items():
         stem, dot, ending = name.rpartition(".")
         name, now_ns = f"{prefix}{stem}{suffix}{dot}{ending}", gotime.now_ns()

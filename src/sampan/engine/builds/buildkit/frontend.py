@@ -9,39 +9,39 @@ from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
-from sampan.builder.build_spec import BuildSpec, epoch_of
-from sampan.builder.cache import Made
-from sampan.builder.cache_space import space_of
-from sampan.builder.context import ContextTree, ignore_rules
+from sampan.builder.build_spec import BuildSpec, parse_epoch_ns
+from sampan.builder.cache import SolvedStep
+from sampan.builder.cache_space import get_cache_space
+from sampan.builder.context import ContextTree, read_ignore_rules
 from sampan.builder.dockerfile.ignore import IgnoreRules
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, parse_dockerfile
 from sampan.builder.dockerfile.syntax import find_syntax
-from sampan.builder.lower.scope import unused_arguments
+from sampan.builder.lower.scope import list_unused_arguments
 from sampan.builder.lower.stage import environment
 from sampan.builder.named import Named, NamedFiles
-from sampan.builder.ops.source import Context, GivenContext
-from sampan.engine.builds.buildkit.attesting import Facts
+from sampan.builder.ops.source import BuildContext, GivenContext
+from sampan.engine.builds.buildkit.attesting import BuildFacts
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult, OtherFrontend
 from sampan.engine.builds.buildkit.context import (
     ClientFiles,
     DockerfileText,
     FetchedContext,
-    named_paths,
+    list_named_paths,
 )
 from sampan.engine.builds.buildkit.describing import (
     OUTLINE_REQUEST,
     TARGETS_REQUEST,
-    outline_metadata,
-    targets_metadata,
+    describe_outline,
+    describe_targets,
 )
-from sampan.engine.builds.buildkit.failures import build_failure, build_text, source_detail
+from sampan.engine.builds.buildkit.failures import make_failure, make_source_detail, word_failure
 from sampan.engine.builds.buildkit.image_frontends import is_built_in
 from sampan.engine.builds.buildkit.jobs import BuildJob, BuildJobs
-from sampan.engine.builds.buildkit.linting import lint_metadata
+from sampan.engine.builds.buildkit.linting import describe_lint
 from sampan.engine.builds.buildkit.named import get_input, resolve_named
 from sampan.engine.builds.buildkit.options import FrontendOptions, parse_options
-from sampan.engine.builds.buildkit.platforms import FOR_PLATFORM, specs_of
+from sampan.engine.builds.buildkit.platforms import FOR_PLATFORM, split_by_platform
 from sampan.engine.builds.buildkit.uploads import POSTED_URL, PostedUploads
 from sampan.engine.builds.buildkit.vertices import Vertices
 from sampan.engine.builds.builds import EmptyDockerfile
@@ -73,7 +73,7 @@ async def build_dockerfile(
         call.vertices.explain = options.explain
         for name in options.unknown:
             call.vertices.warn(f"[Warning] the frontend attribute {name} has no effect here")
-        async with jobs.open(replace(call, space=space_of(options.build_args))) as job:
+        async with jobs.open(replace(call, space=get_cache_space(options.build_args))) as job:
             files, run = (
                 ClientFiles(job, options.sessions, options.shared_keys),
                 job.builds.workers.run,
@@ -85,7 +85,7 @@ async def build_dockerfile(
                 return FrontendResult(other=OtherFrontend(*syntax))
             ignore = source.ignore
             if ignore is None and tree is not None:
-                rules = await run(ignore_rules, tree, source.name)
+                rules = await run(read_ignore_rules, tree, source.name)
             else:
                 if ignore is None:
                     ignore = await files.ignore_rules(options.context_directory)
@@ -94,8 +94,8 @@ async def build_dockerfile(
                 return await run(_answer_question, job, options, source, rules)
             dockerfile = await run(_parse, source, options.target, call.vertices)
             if tree is None:
-                only = named_paths(dockerfile)
-                context: Context = FetchedContext(
+                only = list_named_paths(dockerfile)
+                context: BuildContext = FetchedContext(
                     files, options.context_directory, ignore=ignore, only=only
                 )
             else:
@@ -103,7 +103,7 @@ async def build_dockerfile(
             spec = _make_spec(job, options, dockerfile, named, rules)
             return await _build_platforms(job, options, source, spec, context)
     except SampanError as error:
-        raise build_failure(error) from error
+        raise make_failure(error) from error
 
 
 async def _read_dockerfile(
@@ -156,11 +156,11 @@ def _answer_question(
 
     text, given = source.text, options.build_args
     if options.question == TARGETS_REQUEST:
-        found = targets_metadata(parse_dockerfile(text), text)
+        found = describe_targets(parse_dockerfile(text), text)
     elif options.question == OUTLINE_REQUEST:
-        found = outline_metadata(parse_dockerfile(text), text, given, options.target)
+        found = describe_outline(parse_dockerfile(text), text, given, options.target)
     else:
-        found = lint_metadata(
+        found = describe_lint(
             source.name, text, given, excluded=rules.certain, environment_of=find_environment
         )
     return FrontendResult(metadata=found)
@@ -190,7 +190,7 @@ def _make_spec(
     """Return the build's spec; narrow named directories to the paths that the file uses."""
     for name, one in named.items():
         if isinstance(one, NamedFiles) and isinstance(one.context, FetchedContext):
-            one.context.narrow(named_paths(dockerfile, name.partition(FOR_PLATFORM)[0]))
+            one.context.narrow(list_named_paths(dockerfile, name.partition(FOR_PLATFORM)[0]))
     return BuildSpec(
         dockerfile=dockerfile,
         target=options.target,
@@ -219,33 +219,33 @@ async def _build_platforms(
     options: FrontendOptions,
     source: DockerfileText,
     spec: BuildSpec,
-    context: Context,
+    context: BuildContext,
 ) -> FrontendResult:
     """Build an image for each platform, one after the other, then export the caches."""
     vertices, begun_ns, states = job.call.vertices, gotime.now_ns(), []
     bases: dict[str, Image] = {}  # of the platform that is being built
     own_bases: dict[Platform, dict[str, Image]] = {}
-    steps: list[Made] = []
+    steps: list[SolvedStep] = []
     builder = job.make_builder(await job.import_caches(job.call.imports or options.imports), bases)
     build = partial(builder.build, downloader=job.downloader, emit=vertices, steps=steps)
     try:
-        for part, folder in specs_of(spec, options.platforms, job.scratch):
+        for part, folder in split_by_platform(spec, options.platforms, job.scratch):
             vertices.platform = str(part.platform) if options.platforms else ""
             bases.clear()
             states.append(await build(part, context, scratch=folder))
             if part.platform is not None:
                 own_bases[part.platform] = dict(bases)
     except SampanError as error:
-        vertices.fail(build_text(error))
+        vertices.fail(word_failure(error))
         raise _add_lines(error, source, vertices.where) from error
-    if names := unused_arguments(spec.dockerfile, options.build_args):
+    if names := list_unused_arguments(spec.dockerfile, options.build_args):
         vertices.warn(f"[Warning] One or more build-args [{' '.join(names)}] were not consumed")
     return FrontendResult(
         states[0],
-        epoch_ns=epoch_of(options.build_args),
+        epoch_ns=parse_epoch_ns(options.build_args),
         answers=await job.export_caches(steps, states),
         platforms=dict(zip(options.platforms, states, strict=False)),
-        facts=Facts(
+        facts=BuildFacts(
             attested=options.attested,
             bases=bases,
             own_bases=own_bases,
@@ -262,5 +262,7 @@ def _add_lines(
 ) -> SampanError:
     """Return the failure with the lines that it names itself, or else with those of `where`."""
     where = getattr(error, "where", None) or where
-    detail = where and source_detail(source.name, source.text, where.first_line, where.last_line)
-    return build_failure(error, [detail] if detail else [])
+    detail = where and make_source_detail(
+        source.name, source.text, where.first_line, where.last_line
+    )
+    return make_failure(error, [detail] if detail else [])

@@ -19,13 +19,13 @@ import msgspec
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
 from sampan.builder.executor import ExecStep
 from sampan.builder.lower.stage import DEFAULT_PATH
-from sampan.builder.ops.exec import CommandFailed, make_mount_points
-from sampan.builder.ops.tools import Parts
-from sampan.builder.results import State
+from sampan.builder.ops.exec import RunFailed, make_mount_points
+from sampan.builder.ops.tools import StepTools
+from sampan.builder.results import ImageState
 from sampan.builder.step_mounts import PlannedMount
-from sampan.engine.builds.buildkit.attesting import SBOM_TYPE, Attested, Scan
+from sampan.engine.builds.buildkit.attesting import SBOM_TYPE, AttestationOptions, GeneratedSbom
 from sampan.engine.builds.buildkit.build_call import BuildCall
-from sampan.engine.builds.buildkit.failures import build_failure
+from sampan.engine.builds.buildkit.failures import make_failure
 from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.vertices import VertexProgress
 from sampan.errors import InvalidArgument, SampanError
@@ -59,11 +59,11 @@ class _Statement(msgspec.Struct):
 
 async def run_generator(
     jobs: BuildJobs,
-    attested: Attested,
+    attested: AttestationOptions,
     images: Iterable[Image],
     call: BuildCall,
     host: HostSettings,
-) -> Mapping[Digest, tuple[Scan, ...]]:
+) -> Mapping[Digest, tuple[GeneratedSbom, ...]]:
     """Run the generator on each image; return the scans by image id. Raises CallFailed."""
     found = {}
     for image in images:
@@ -75,21 +75,26 @@ async def run_generator(
                     parts, _ = await job.open_steps(host)
                     found[image.id] = await _run(parts, generator, image, attested, vertex)
         except SampanError as error:
-            raise build_failure(error) from error
+            raise make_failure(error) from error
     return found
 
 
 async def _run(
-    parts: Parts, generator: Image, image: Image, attested: Attested, vertex: VertexProgress
-) -> tuple[Scan, ...]:
+    parts: StepTools,
+    generator: Image,
+    image: Image,
+    attested: AttestationOptions,
+    vertex: VertexProgress,
+) -> tuple[GeneratedSbom, ...]:
+    """Run the generator with the image's files mounted, and return the scans that it wrote."""
     config = generator.spec.config
     argv = (*(config.Entrypoint or ()), *(config.Cmd or ()))
     if not argv:
         raise BadScan(attested.generator, "it has no command")
-    inputs = (State(generator), State(image))
+    inputs = (ImageState(generator), ImageState(image))
     async with (
         parts.step_mounts.prepared(_MOUNTS, inputs) as ready,
-        parts.workspaces.writable(State(generator), runs=True) as work,
+        parts.workspaces.writable(ImageState(generator), runs=True) as work,
     ):
         await parts.workers.run(make_mount_points, work, ready.mounts)
         step = ExecStep(
@@ -107,20 +112,20 @@ async def _run(
             user=config.User,
             mounts=tuple(ready.mounts),
         )
-        code = await parts.session.run(step, partial(_tell, vertex))
+        code = await parts.session.run(step, partial(_show_output, vertex))
         if code:
-            raise CommandFailed(argv, code)
+            raise RunFailed(argv, code)
         written = next(one.source for one in ready.mounts if one.target == _DESTINATION)
         assert written is not None
         return await parts.workers.run(_read_scans, written, attested.generator)
 
 
-async def _tell(vertex: VertexProgress, data: bytes, is_stderr: bool) -> None:
+async def _show_output(vertex: VertexProgress, data: bytes, is_stderr: bool) -> None:
     vertex.output(data, is_stderr=is_stderr)
 
 
-def _read_scans(folder: Path, generator: str) -> tuple[Scan, ...]:
-    """That of the result first. Raises BadScan."""
+def _read_scans(folder: Path, generator: str) -> tuple[GeneratedSbom, ...]:
+    """Read the scans in a folder, the one of the result itself first. Raises BadScan."""
     names = [path.name for path in folder.iterdir()]
     names.sort(key=lambda name: (name.partition(".")[0] != _CORE, name))
     if not names:
@@ -128,8 +133,8 @@ def _read_scans(folder: Path, generator: str) -> tuple[Scan, ...]:
     return tuple(_read_scan(folder, name, generator) for name in names)
 
 
-def _read_scan(folder: Path, name: str, generator: str) -> Scan:
-    """Whatever is there is a stranger's: no link is followed out of the folder."""
+def _read_scan(folder: Path, name: str, generator: str) -> GeneratedSbom:
+    """Read and check one scan. A stranger wrote it: no link is followed out of the folder."""
     if not name.endswith(_ENDING):  # files of results get these names, beside provenance.json
         raise BadScan(generator, f"{name} doesn't end with {_ENDING}")
     try:
@@ -149,4 +154,4 @@ def _read_scan(folder: Path, name: str, generator: str) -> Scan:
         raise BadScan(generator, f"{name} is of type {statement.predicateType!r}")
     if statement.subject:
         raise BadScan(generator, f"{name} has subjects of its own, which are not supported")
-    return Scan(name, predicate)
+    return GeneratedSbom(name, predicate)

@@ -1,4 +1,4 @@
-"""Builds that have been, for `docker buildx history`: what was asked for, how it ended, its log.
+"""Records of finished builds, for `docker buildx history`: request, outcome and log.
 
     <root>/<key>/record       a HistoryRecord; comes last, so that what has none is garbage
     <root>/<key>/<digest>     blobs that it names: the log, what was wrong, attestations
@@ -51,8 +51,8 @@ class NoRecord(NotFound):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ended:
-    """What there is to keep of a build. `attestations` are (media type, annotations, bytes)."""
+class EndedBuild:
+    """A finished build. `attestations` are (media type, annotations, bytes)."""
 
     record: HistoryRecord
     updates: Sequence[StatusResponse]
@@ -61,7 +61,7 @@ class Ended:
 
 
 class BuildHistory:
-    """`root` is this daemon's own directory. All methods but `clean` run on the event loop."""
+    """The records below `root`. `clean` and `blob` block; the rest runs on the event loop."""
 
     def __init__(self, root: Path, workers: Workers) -> None:
         self._root = root
@@ -71,20 +71,21 @@ class BuildHistory:
         self._saving = asyncio.Lock()
 
     def clean(self) -> None:
-        """At start, blocking: what a dead daemon had no time for."""
+        """Remove the records that a dead daemon left unfinished. Call it at start."""
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
         for folder in self._root.iterdir():
             if not (folder / _RECORD).exists():
                 shutil.rmtree(folder, ignore_errors=True)
 
     def begin(self, record: HistoryRecord) -> None:
+        """Note that a build has begun; set the record's start time and hide its passwords."""
         record.CreatedAt = timestamp(gotime.now_ns())
         _hide_secrets(record)
         self._running[record.Ref] = record
-        self._tell(HistoryEventType.STARTED, record)
+        self._notify(HistoryEventType.STARTED, record)
 
-    async def end(self, ended: Ended) -> None:
-        """A history that can't be written is no reason for a build to fail."""
+    async def end(self, ended: EndedBuild) -> None:
+        """Store a finished build and drop the oldest ones. A failure to write is only logged."""
         record = ended.record
         record.CompletedAt = timestamp(gotime.now_ns())
         _hide_secrets(record)
@@ -95,12 +96,14 @@ class BuildHistory:
                 log.warning("a build isn't kept in the history: %s", error)
             finally:
                 self._running.pop(record.Ref, None)
-        self._tell(HistoryEventType.COMPLETE, record)
+        self._notify(HistoryEventType.COMPLETE, record)
 
     async def listen(
         self, *, reference: str = "", active: bool = False, stays: bool = False, limit: int = 0
     ) -> AsyncIterator[HistoryEvent]:
-        """Records of all builds or of one, the youngest first; with `stays` also what comes."""
+        """Yield the records of all builds or of one, the youngest first; with `stays`, new ones
+        too.
+        """
         queue = asyncio.Queue[HistoryEvent](_UNREAD_EVENTS)
         self._listeners.add(queue)
         try:
@@ -120,48 +123,48 @@ class BuildHistory:
             self._listeners.discard(queue)
 
     async def remove(self, reference: str) -> None:
-        """Raises NoRecord."""
+        """Remove a build's record and log. Raises NoRecord."""
         async with self._saving:
-            record = await self._workers.run(self._read, self._folder(reference))
-            await self._workers.run(shutil.rmtree, self._folder(reference), ignore_errors=True)
-        self._tell(HistoryEventType.DELETED, record)
+            record = await self._workers.run(self._read, self._locate(reference))
+            await self._workers.run(shutil.rmtree, self._locate(reference), ignore_errors=True)
+        self._notify(HistoryEventType.DELETED, record)
 
     async def pin(self, reference: str, *, pinned: bool) -> None:
-        """Raises NoRecord."""
-        folder = self._folder(reference)
+        """Keep a record however old it gets, or stop doing so. Raises NoRecord."""
+        folder = self._locate(reference)
         async with self._saving:
             record = replace(await self._workers.run(self._read, folder), pinned=pinned)
             await self._workers.run(write_atomic, folder / _RECORD, encode(record))
 
     async def updates(self, reference: str) -> list[StatusResponse]:
-        """The log of a build that has ended. Raises NoRecord."""
-        folder = self._folder(reference)
+        """Return the log of a finished build. Raises NoRecord."""
+        folder = self._locate(reference)
         record = await self._workers.run(self._read, folder)
         if record.logs is None:
             return []
         return await self._workers.run(_read_log, folder / record.logs.digest)
 
     def blob(self, digest: str) -> Path | None:
-        """Blocking. A blob that some record names."""
+        """Return the path of a blob that some record names, or None. Blocks."""
         if not _DIGEST.fullmatch(digest):
             return None
         return next(iter(list(self._root.glob(f"*/{digest}"))), None)
 
-    def _tell(self, kind: HistoryEventType, record: HistoryRecord) -> None:
+    def _notify(self, kind: HistoryEventType, record: HistoryRecord) -> None:
         for queue in self._listeners:
             with suppress(asyncio.QueueFull):
                 queue.put_nowait(HistoryEvent(kind, record))
 
-    def _folder(self, reference: str) -> Path:
+    def _locate(self, reference: str) -> Path:
         return self._root / hashlib.sha256(reference.encode()).hexdigest()
 
     # --- in a worker ------------------------------------------------------------------------
 
-    def _save(self, ended: Ended) -> None:
-        record, folder = ended.record, self._folder(ended.record.Ref)
+    def _save(self, ended: EndedBuild) -> None:
+        record, folder = ended.record, self._locate(ended.record.Ref)
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(mode=0o700)
-        record.logs = _put(folder, _log_of(ended.updates), LOGS_TYPE)
+        record.logs = _put(folder, _encode_log(ended.updates), LOGS_TYPE)
         _count(record, ended.updates)
         if ended.error is not None:
             record.error = Status(ended.error.code, ended.error.message)
@@ -176,6 +179,7 @@ class BuildHistory:
         self._trim()
 
     def _trim(self) -> None:
+        """Remove all but the youngest records and the pinned ones."""
         folders = sorted(self._root.iterdir(), key=lambda folder: folder.stat().st_mtime_ns)
         for folder in folders[:-KEPT]:
             with suppress(NoRecord):
@@ -187,7 +191,7 @@ class BuildHistory:
         for folder in self._root.iterdir():
             with suppress(NoRecord):
                 found.append(self._read(folder))
-        return sorted(found, key=_age, reverse=True)
+        return sorted(found, key=_get_start, reverse=True)
 
     def _read(self, folder: Path) -> HistoryRecord:
         try:
@@ -197,12 +201,12 @@ class BuildHistory:
 
 
 def _hide_secrets(record: HistoryRecord) -> None:
-    """The address of a context may have a password in it."""
+    """Hide passwords in the record's attributes, such as in a context's URL."""
     given = record.FrontendAttrs
     record.FrontendAttrs = {name: hide_credentials(value) for name, value in given.items()}
 
 
-def _age(record: HistoryRecord) -> tuple[int, int]:
+def _get_start(record: HistoryRecord) -> tuple[int, int]:
     created = record.CreatedAt
     return (0, 0) if created is None else (created.seconds, created.nanos)
 
@@ -213,8 +217,8 @@ def _put(folder: Path, data: bytes, media_type: str) -> BlobDescriptor:
     return BlobDescriptor(media_type=media_type, digest=digest, size=len(data))
 
 
-def _log_of(updates: Iterable[StatusResponse]) -> bytes:
-    """Each update behind its length, as BuildKit keeps them."""
+def _encode_log(updates: Iterable[StatusResponse]) -> bytes:
+    """Return the updates as BuildKit stores them, each behind its length."""
     encoded = (encode(update) for update in updates)
     return b"".join(len(one).to_bytes(_LENGTH_BYTES, "little") + one for one in encoded)
 
@@ -229,6 +233,7 @@ def _read_log(path: Path) -> list[StatusResponse]:
 
 
 def _count(record: HistoryRecord, updates: Iterable[StatusResponse]) -> None:
+    """Set the record's numbers of steps and warnings."""
     last = {one.digest: one for update in updates for one in update.vertexes}
     record.numTotalSteps = len(last)
     record.numCompletedSteps = sum(one.completed is not None for one in last.values())

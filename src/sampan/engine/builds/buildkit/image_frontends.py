@@ -19,7 +19,7 @@ import msgspec
 
 from sampan.builder.executor import ExecStep
 from sampan.builder.lower.stage import DEFAULT_PATH
-from sampan.builder.results import State
+from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
 from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.engine.builds.buildkit.options import ATTEST
@@ -56,7 +56,7 @@ class MissingCapability(Unsupported):
 
 
 def is_built_in(name: str) -> bool:
-    """Whether a frontend's image is Docker's own: what it does is done here."""
+    """Return whether the image is docker/dockerfile, which the built-in frontend replaces."""
     try:
         reference = parse_reference(name)
     except InvalidArgument:
@@ -65,7 +65,10 @@ def is_built_in(name: str) -> bool:
 
 
 async def run_frontend_image(
-    job: BuildJob, talking: "Talking", attributes: Mapping[str, str], worker: WorkerRecord
+    job: BuildJob,
+    talking: "FrontendConnection",
+    attributes: Mapping[str, str],
+    worker: WorkerRecord,
 ) -> None:
     """Run a frontend's image until it has returned a result, or ends.
 
@@ -75,22 +78,22 @@ async def run_frontend_image(
     image = await job.resolve_image(talking.name)
     _check_capabilities(talking.name, image, attributes, job.call)
     parts, _ = await job.open_steps(HostSettings(Memory=_MEMORY_BYTES))
-    async with parts.workspaces.writable(State(image), runs=True) as work:
+    async with parts.workspaces.writable(ImageState(image), runs=True) as work:
         step = ExecStep(
             id=random_id(),
             rootfs=work.path,
             argv=tuple(image.spec.config.Entrypoint or (_DEFAULT_PROGRAM,)),
-            env=_environment(image, attributes, job.call.session, worker),
+            env=_make_environment(image, attributes, job.call.session, worker),
             cwd=image.spec.config.WorkingDir or "/",
             user="",
-            network=_network_of(image),
+            network=_choose_network(image),
             talk=talking.talk,
         )
         await talking.run(parts.session.run(step, talking.note))
 
 
-class Talking:
-    """One frontend's program, and the connection on its standard input and output."""
+class FrontendConnection:
+    """The connection to a frontend's program, on its standard input and output."""
 
     def __init__(
         self,
@@ -99,7 +102,7 @@ class Talking:
         returned: asyncio.Future[FrontendResult | None],
     ) -> None:
         self.name = name
-        self._methods = {path: self._counted(method) for path, method in methods.items()}
+        self._methods = {path: self._count_calls(method) for path, method in methods.items()}
         self._returned = returned
         self._said: deque[str] = deque(maxlen=_SAID_LINES)
         self._open_calls = 0
@@ -107,10 +110,11 @@ class Talking:
         self._hung_up = asyncio.Event()
 
     async def note(self, data: bytes, _is_stderr: bool) -> None:
-        """What the program writes to standard error: of use only if it returns nothing."""
+        """Keep the last lines of standard error, to be shown if the program returns nothing."""
         self._said += data.decode("utf-8", "replace").splitlines()
 
     async def talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Serve the program's calls until it hangs up."""
         pipes = Piped(reader, writer)
         connection = GrpcConnection(pipes, calls_out=False, methods=self._methods)
         moving = asyncio.ensure_future(pipes.run())
@@ -122,13 +126,15 @@ class Talking:
             await asyncio.wait([moving])
 
     async def run(self, program: Coroutine[Any, Any, int]) -> None:
-        """To its end, or ours. Raises NoFrontend if nothing was returned."""
+        """Run the program until it ends, or is ended for silence. Raises NoFrontend without a
+        result.
+        """
         running = asyncio.ensure_future(program)
         watching = asyncio.ensure_future(self._watch())
         try:
             await asyncio.wait([running, watching], return_when=asyncio.FIRST_COMPLETED)
             if running.done():
-                reason = await self._end_of(running)
+                reason = await self._explain_end(running)
             else:
                 reason = watching.result()
         finally:
@@ -138,14 +144,14 @@ class Talking:
         if not self._returned.done():
             raise NoFrontend(self.name, "; ".join([reason, *self._said]))
 
-    async def _end_of(self, running: asyncio.Future[int]) -> str:
+    async def _explain_end(self, running: asyncio.Future[int]) -> str:
         try:
             return f"it ended with exit code {await running} and without a result"
         except SampanError as error:  # it couldn't be started
             return error.message
 
     async def _watch(self) -> str:
-        """Why it's to be ended: it hung up and stays, or has nothing to do and says nothing."""
+        """Wait until the program has hung up or been idle for too long, and return the reason."""
         while not self._hung_up.is_set():
             calls = self._calls
             with suppress(TimeoutError):
@@ -156,7 +162,9 @@ class Talking:
         await asyncio.sleep(_GRACE_S)
         return "it doesn't speak the protocol of frontends"
 
-    def _counted(self, method: Handler) -> Handler:
+    def _count_calls(self, method: Handler) -> Handler:
+        """Wrap a handler so that its calls count as activity."""
+
         async def handle(stream: Stream) -> None:
             self._calls += 1
             self._open_calls += 1
@@ -171,29 +179,29 @@ class Talking:
 def _check_capabilities(
     name: str, image: Image, attributes: Mapping[str, str], call: BuildCall
 ) -> None:
-    """What the client counts on must be what the frontend says it can."""
-    wanted = _capabilities(attributes.get("frontend.caps", ""))
+    """Raise MissingCapability if the client needs a capability that the image's label lacks."""
+    wanted = _parse_capabilities(attributes.get("frontend.caps", ""))
     if call.inputs:
         wanted.add(_INPUTS)
     labels = image.spec.config.Labels or {}
-    for missing in sorted(wanted - _capabilities(labels.get(_CAPABILITIES, ""))):
+    for missing in sorted(wanted - _parse_capabilities(labels.get(_CAPABILITIES, ""))):
         raise MissingCapability(name, missing)
 
 
-def _capabilities(text: str) -> set[str]:
-    """`name+detail,name`: details don't count."""
+def _parse_capabilities(text: str) -> set[str]:
+    """Return the names in `name+detail,name`, without details."""
     return {one.partition("+")[0] for one in text.split(",") if one}
 
 
-def _network_of(image: Image) -> str:
+def _choose_network(image: Image) -> str:
     wanted = (image.spec.config.Labels or {}).get(_NO_NETWORK, "")
     return "none" if BOOLEANS.get(wanted) else ""
 
 
-def _environment(
+def _make_environment(
     image: Image, attributes: Mapping[str, str], session: str, worker: WorkerRecord
 ) -> dict[str, str]:
-    """As BuildKit's frontends read it."""
+    """Return the variables from which BuildKit's frontends read their options."""
     workers = [
         {
             "id": worker.ID,

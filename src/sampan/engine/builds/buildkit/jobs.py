@@ -11,23 +11,23 @@ from pathlib import Path
 
 from sampan.builder.build import Builder
 from sampan.builder.build_spec import BuildSpec
-from sampan.builder.cache import Made
-from sampan.builder.cache_import import Source
+from sampan.builder.cache import SolvedStep
+from sampan.builder.cache_import import ImportedCache
 from sampan.builder.cache_space import SPACE_ARGUMENT
 from sampan.builder.context import ContextTree
 from sampan.builder.dockerfile.stages import Dockerfile
 from sampan.builder.given_secrets import Lent
-from sampan.builder.ops.tools import Parts
-from sampan.builder.results import State
+from sampan.builder.ops.tools import StepTools
+from sampan.builder.results import ImageState
 from sampan.builder.solver import Solver
 from sampan.engine.builds.bases import CredentialSource, GivenCredentials
 from sampan.engine.builds.buildkit.build_call import BuildCall
-from sampan.engine.builds.buildkit.client_store import cache_stores
+from sampan.engine.builds.buildkit.client_store import make_store_finder
 from sampan.engine.builds.buildkit.lending import SessionAgents, SessionCredentials, SessionSecrets
 from sampan.engine.builds.buildkit.options import DEFAULT_HOSTNAME
 from sampan.engine.builds.buildkit.policing import SessionPolicy
 from sampan.engine.builds.buildkit.sessions import Sessions
-from sampan.engine.builds.builds import Builds, remote_context
+from sampan.engine.builds.builds import Builds, read_remote_context
 from sampan.engine.builds.caches import INLINE, LOCAL, CacheOption
 from sampan.engine.builds.remote import UrlDownloader
 from sampan.errors import SampanError
@@ -52,7 +52,7 @@ class BuildJob:
     downloader: UrlDownloader
 
     def make_builder(
-        self, imports: Sequence[Source] = (), found: dict[str, Image] | None = None
+        self, imports: Sequence[ImportedCache] = (), found: dict[str, Image] | None = None
     ) -> Builder:
         """Return a builder that also uses the caches `imports`, and adds base images to `found`."""
         space, policy = self.call.space, self.policy
@@ -66,8 +66,8 @@ class BuildJob:
         return await bases.resolve(name, platform=None, pull=False, emit=emit)
 
     async def open_steps(
-        self, host: HostSettings, imports: Sequence[Source] = ()
-    ) -> tuple[Parts, Solver]:
+        self, host: HostSettings, imports: Sequence[ImportedCache] = ()
+    ) -> tuple[StepTools, Solver]:
         """Prepare for steps that come from no Dockerfile, and run with the settings `host`."""
         spec = BuildSpec(
             dockerfile=Dockerfile((), (), "\\"),
@@ -85,19 +85,23 @@ class BuildJob:
 
     async def open_context(self, path: Path, dockerfile: str = "") -> tuple[ContextTree, str]:
         """Read a fetched directory, tar or Dockerfile; return it and its Dockerfile's name."""
-        tree, name = await self.builds.workers.run(remote_context, path, self.scratch, dockerfile)
+        tree, name = await self.builds.workers.run(
+            read_remote_context, path, self.scratch, dockerfile
+        )
         return self.stack.enter_context(tree), name
 
-    async def import_caches(self, wanted: Sequence[CacheOption]) -> list[Source]:
+    async def import_caches(self, wanted: Sequence[CacheOption]) -> list[ImportedCache]:
         """Read the caches of --cache-from; warn of each that can't be read."""
-        warn, stores = self.call.vertices.warn, cache_stores(self.sessions, self.call.session)
+        warn, stores = self.call.vertices.warn, make_store_finder(self.sessions, self.call.session)
         return await self.builds.caches.sources(wanted, self.credentials, warn, stores)
 
-    async def export_caches(self, steps: Sequence[Made], states: Sequence[State]) -> dict[str, str]:
+    async def export_caches(
+        self, steps: Sequence[SolvedStep], states: Sequence[ImageState]
+    ) -> dict[str, str]:
         """Write the caches of --cache-to, except inline ones; return the answers for the client."""
         call = self.call
         answers: dict[str, str] = {}
-        write, stores = self.builds.caches.write, cache_stores(self.sessions, call.session)
+        write, stores = self.builds.caches.write, make_store_finder(self.sessions, call.session)
         for target in call.exports:
             if target.kind == INLINE:
                 continue

@@ -1,4 +1,4 @@
-"""What failed steps of a build have left, for containers of whoever drives it.
+"""Snapshots that failed steps have left, for the containers of a debugger.
 
     keep(key)         a snapshot that a step leaves; it goes at the end of the build
     describe(step)    the detail that clients know: the program, with a name for each mount
@@ -12,8 +12,8 @@ import asyncio
 import msgspec
 
 from sampan.builder.dockerfile.run_mounts import MountKind, RunMount, Sharing
-from sampan.builder.ops.exec import CommandFailed, FailedStep, Program
-from sampan.builder.results import LeftState, State, state_of
+from sampan.builder.ops.exec import FailedStep, Program, RunFailed
+from sampan.builder.results import ImageState, LeftState, require_state
 from sampan.engine.builds.builds import LEFT_LAYERS
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import random_id
@@ -29,12 +29,12 @@ _SHARING = (Sharing.SHARED, Sharing.PRIVATE, Sharing.LOCKED)
 
 
 def find_left(error: BaseException) -> FailedStep | None:
-    """Of the step that a failure began with."""
+    """Return the failed step among the error's causes, or None."""
     seen: set[int] = set()
     pending: list[BaseException | None] = [error]
     while pending:
         one = pending.pop()
-        if isinstance(one, CommandFailed):
+        if isinstance(one, RunFailed):
             return one.left
         if one is not None and id(one) not in seen:
             seen.add(id(one))
@@ -48,53 +48,58 @@ class LeftSteps:
         self._snapshots = snapshots
         self._workers = workers
         self._keys: list[SnapshotKey] = []
-        self._named: dict[str, State | _Left] = {}
+        self._named: dict[str, ImageState | _Left] = {}
         self._lock = asyncio.Lock()
 
     def keep(self, key: SnapshotKey) -> None:
+        """Take over a snapshot, which is removed when the build ends."""
         self._keys.append(key)
 
     def describe(self, step: FailedStep) -> AnyValue:
-        """`inputIDs` are what the mounts were before the program, `mountIDs` after it."""
-        root = state_of(step.inputs[0])
+        """Return BuildKit's detail about a failed program, and name its mounts for `find`.
+
+        `inputIDs` name the mounts before the program ran, `mountIDs` after it.
+        """
+        root = require_state(step.inputs[0])
         mounts: list[dict[str, object]] = [{"dest": "/"}]
         before, after = [], []
         for place, planned in enumerate(step.program.mounts):
             if planned.mount.target:  # else a secret that is only a variable
-                mounts.append(_mount(planned.mount, in_files=place in step.files))
-                before.append(self._name(self._source(step, place)))
+                mounts.append(_encode_mount(planned.mount, in_files=place in step.files))
+                before.append(self._register(self._get_source(step, place)))
                 after.append(before[-1])
                 if place in step.written:
-                    after[-1] = self._name(_Left(*step.written[place]))
+                    after[-1] = self._register(_Left(*step.written[place]))
         solve = {
-            "inputIDs": [self._name(root), *before],
-            "mountIDs": [self._name(_Left(root, step.root)), *after],
-            "op": {"exec": {**_program(step.program), "mounts": mounts}},
+            "inputIDs": [self._register(root), *before],
+            "mountIDs": [self._register(_Left(root, step.root)), *after],
+            "op": {"exec": {**_encode_program(step.program), "mounts": mounts}},
         }
         return AnyValue(DETAIL, msgspec.json.encode(solve))
 
-    def _source(self, step: FailedStep, place: int) -> "State | _Left":
+    def _get_source(self, step: FailedStep, place: int) -> "State | _Left":
         if place in step.files:
-            return _Left(State(), step.files[place])
+            return _Left(ImageState(), step.files[place])
         number = step.program.mounts[place].source
-        return state_of(step.inputs[number]) if number else State()
+        return require_state(step.inputs[number]) if number else ImageState()
 
-    def _name(self, one: "State | _Left") -> str:
-        """Nothing needs no name."""
-        if one == State():
+    def _register(self, one: "State | _Left") -> str:
+        """Return a new name for a state; "" for the empty one."""
+        if one == ImageState():
             return ""
         name = f"left-{random_id()[:24]}"
         self._named[name] = one
         return name
 
-    async def find(self, name: str) -> State | None:
+    async def find(self, name: str) -> ImageState | None:
+        """Return the state with a name from `describe`; a snapshot becomes a layer for that."""
         one = self._named.get(name)
         if not isinstance(one, _Left):
             return one
         async with self._lock:
-            return await self._workers.run(self._as_layer, one)
+            return await self._workers.run(self._commit_layer, one)
 
-    def _as_layer(self, one: "_Left") -> State:
+    def _commit_layer(self, one: "_Left") -> ImageState:
         layer = ChainId(f"{LEFT_LAYERS}{one.key}")
         if not self._snapshots.exists(layer):
             self._keys.append(SnapshotKey(layer))
@@ -102,7 +107,7 @@ class LeftSteps:
         return LeftState(one.base.image, layer)
 
     async def aclose(self) -> None:
-        """When nothing has them mounted any more."""
+        """Remove all snapshots. Nothing may have them mounted any more."""
         keys, self._keys = self._keys, []
         self._named.clear()
         for key in reversed(keys):
@@ -113,14 +118,14 @@ class LeftSteps:
 class _Left:
     """An active snapshot over `base`."""
 
-    base: State
+    base: ImageState
     key: SnapshotKey
 
 
 # --- the program in protobuf's JSON: fields have the names of solver/pb/ops.proto ---------------
 
 
-def _program(program: Program) -> dict[str, object]:
+def _encode_program(program: Program) -> dict[str, object]:
     return {
         "meta": {
             "args": program.argv,
@@ -133,7 +138,7 @@ def _program(program: Program) -> dict[str, object]:
     }
 
 
-def _mount(mount: RunMount, *, in_files: bool) -> dict[str, object]:
+def _encode_mount(mount: RunMount, *, in_files: bool) -> dict[str, object]:
     found: dict[str, object] = {
         "dest": mount.target,
         "readonly": mount.readonly,

@@ -38,7 +38,7 @@ _LIMITS = (  # of steps: both protocols call them the same
 
 
 class LegacyBuilds:
-    """Facade for the server."""
+    """Serves POST /build?version=2."""
 
     def __init__(self, *, solves: Solves, posted: PostedUploads) -> None:
         self._solves = solves
@@ -48,13 +48,16 @@ class LegacyBuilds:
     async def build(
         self, query: Query, body: AsyncIterator[bytes]
     ) -> AsyncIterator[dict[str, Any]]:
-        """Raises, before the first object, what is wrong with the request."""
-        kind, _, of_build = _first(query, "buildid").partition(":")
+        """Run the build and yield its progress objects, or take the upload for another request.
+
+        A wrong request raises before the first object.
+        """
+        kind, _, of_build = _get_first(query, "buildid").partition(":")
         if kind == UPLOAD_REQUEST:
             await self._posted.offer(of_build, body)
             return
         request = solve_request(query)
-        own = _first(query, "remote") == ""
+        own = _get_first(query, "remote") == ""
         task = asyncio.ensure_future(self._solve(request, body if own else None))
         self._running[request.Ref] = task
         try:
@@ -75,7 +78,7 @@ class LegacyBuilds:
     async def _solve(
         self, request: SolveRequest, body: AsyncIterator[bytes] | None
     ) -> Mapping[str, str]:
-        """`body` is the context, if it came with the request."""
+        """Run the build; `body` is the context, if it came with the request."""
         if body is None:
             return await self._solves.solve(request)
         offering = asyncio.ensure_future(self._posted.offer(request.Ref, body))
@@ -86,19 +89,19 @@ class LegacyBuilds:
             await asyncio.wait([offering])
 
     def cancel(self, identifier: str) -> None:
-        """Unknown ones have ended."""
+        """Cancel the build with that id, if it still runs."""
         task = self._running.get(identifier)
         if task is not None:
             task.cancel()
 
 
 def solve_request(query: Query) -> SolveRequest:
-    """Raises Unsupported, and what is wrong with the query."""
+    """Convert the classic query to a Solve request. Raises Unsupported, InvalidArgument."""
     for name in _CLASSIC:
-        if _first(query, name) not in {"", "0"}:
+        if _get_first(query, name) not in {"", "0"}:
             raise Unsupported(f"{name} is an option of the classic builder: BuildKit has no such")
     request = parse_build_query({**query, "version": ["1"], "outputs": [""]}, {})
-    identifier = _first(query, "buildid") or random_id()
+    identifier = _get_first(query, "buildid") or random_id()
     host = request.host
     given = [(name, value) for name, value in request.build_args.items() if value is not None]
     attributes = {
@@ -112,7 +115,7 @@ def solve_request(query: Query) -> SolveRequest:
         "ulimit": ",".join(
             f"{limit.Name}={limit.Soft}:{limit.Hard}" for limit in host.Ulimits or ()
         ),
-        **{name: _first(query, name) for name in _LIMITS},
+        **{name: _get_first(query, name) for name in _LIMITS},
         "cache-from": ",".join(request.cache_from),
         "image-resolve-mode": "pull" if request.pull else "default",
         **{f"build-arg:{name}": value for name, value in given},
@@ -127,10 +130,11 @@ def solve_request(query: Query) -> SolveRequest:
     names = ",".join(str(reference) for reference in request.tags)
     return SolveRequest(
         Ref=identifier,
-        Session=_first(query, "session"),
+        Session=_get_first(query, "session"),
         Frontend=DOCKERFILE_FRONTEND,
         FrontendAttrs=attributes,
-        Exporters=_outputs(_first(query, "outputs")) or [Exporter("moby", {"name": names})],
+        Exporters=_parse_outputs(_get_first(query, "outputs"))
+        or [Exporter("moby", {"name": names})],
     )
 
 
@@ -139,7 +143,7 @@ class _Output(msgspec.Struct, frozen=True):
     Attrs: dict[str, str] | None = None
 
 
-def _outputs(text: str) -> list[Exporter]:
+def _parse_outputs(text: str) -> list[Exporter]:
     if not text:
         return []
     try:
@@ -149,6 +153,6 @@ def _outputs(text: str) -> list[Exporter]:
     return [Exporter(one.Type, dict(one.Attrs or {})) for one in wanted]
 
 
-def _first(query: Query, name: str) -> str:
+def _get_first(query: Query, name: str) -> str:
     values = query.get(name, ())
     return values[0] if values else ""

@@ -1,4 +1,4 @@
-"""Secrets and ssh agents that a build's client lends, over its session.
+"""Secrets, ssh agents and registry credentials that a build's client lends over its session.
 
 A secret is asked for when a step mounts it. For an agent there is a socket in a directory of the
 build's own; each connection to it becomes one ForwardAgent call, whose two streams of bytes are
@@ -43,7 +43,7 @@ _READ_BYTES = 32 << 10
 
 
 class SessionCredentials:
-    """See build_bases.CredentialSource."""
+    """See bases.CredentialSource."""
 
     def __init__(self, caller: Callable[[], Awaitable[Caller]]) -> None:
         self._caller = caller
@@ -106,10 +106,11 @@ class SessionAgents:
             self._forwarding.add(task)
             task.add_done_callback(self._forwarding.discard)
 
-        self._servers.append(await asyncio.start_unix_server(accepted, sock=_bound(path)))
+        self._servers.append(await asyncio.start_unix_server(accepted, sock=_bind(path)))
         return path
 
     async def aclose(self) -> None:
+        """Close all sockets, and end their connections."""
         for server in self._servers:
             server.close()
         tasks = list(self._forwarding)
@@ -119,8 +120,8 @@ class SessionAgents:
             await asyncio.wait(tasks)
 
 
-def _bound(path: Path) -> socket.socket:
-    """Bound through a descriptor: the name of a socket has 107 bytes at most."""
+def _bind(path: Path) -> socket.socket:
+    """Return a socket bound at `path`, which may be longer than the limit of 107 bytes."""
     folder = os.open(path.parent, os.O_PATH | os.O_DIRECTORY)
     bound = socket.socket(socket.AF_UNIX)
     try:
@@ -137,11 +138,11 @@ def _bound(path: Path) -> socket.socket:
 async def _forward(
     caller: Caller, identifier: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 ) -> None:
-    """Until one side has ended; failures end the step's connection, which is all it can see."""
+    """Pass bytes between a step and the client's agent; a failure closes the step's connection."""
     try:
         with suppress(SampanError, OSError):
             async with caller.call(FORWARD_AGENT, [(SSH_ID_HEADER, identifier)]) as exchange:
-                asking = asyncio.ensure_future(_upwards(reader, exchange))
+                asking = asyncio.ensure_future(_pass_to_client(reader, exchange))
                 try:
                     while (message := await exchange.receive()) is not None:
                         writer.write(decode(BytesMessage, message).data)
@@ -153,7 +154,7 @@ async def _forward(
         writer.close()
 
 
-async def _upwards(reader: asyncio.StreamReader, exchange: Exchange) -> None:
+async def _pass_to_client(reader: asyncio.StreamReader, exchange: Exchange) -> None:
     with suppress(SampanError, OSError):
         while data := await reader.read(_READ_BYTES):
             await exchange.send(encode(BytesMessage(data)))

@@ -1,4 +1,4 @@
-"""The frontend request frontend.lint: what is wrong or doubtful in a Dockerfile, nothing built.
+"""The frontend request frontend.lint: errors and warnings of a Dockerfile, without a build.
 
 The answer is metadata: `result.json` is a LintResults as BuildKit's subrequests/lint has it,
 `result.txt` the same for people, `result.statuscode` the client's exit status. Pure.
@@ -17,26 +17,26 @@ from sampan.builder.dockerfile.lint import Linted, LintFailed, lint
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, parse_dockerfile
 from sampan.builder.dockerfile.undefined import EnvironmentOf
-from sampan.engine.builds.buildkit.failures import build_text
+from sampan.engine.builds.buildkit.failures import word_failure
 from sampan.errors import SampanError
 
 LINT_REQUEST = "frontend.lint"
 VERSION = b"1.0.0"  # of the subrequest
 
 
-class Place(msgspec.Struct, frozen=True):
+class LintPosition(msgspec.Struct, frozen=True):
     line: int
     character: int = 0
 
 
-class Span(msgspec.Struct, frozen=True):
-    start: Place
-    end: Place
+class LintSpan(msgspec.Struct, frozen=True):
+    start: LintPosition
+    end: LintPosition
 
 
 class _Location(msgspec.Struct, frozen=True, kw_only=True):
     sourceIndex: int = 0
-    ranges: list[Span] = []
+    ranges: list[LintSpan] = []
 
 
 class _Warning(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -64,7 +64,7 @@ class _Results(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     buildError: _Error | None = None
 
 
-def lint_metadata(
+def describe_lint(
     name: str,
     text: str,
     given: Mapping[str, str | None],
@@ -72,26 +72,26 @@ def lint_metadata(
     excluded: Callable[[str], bool] | None,
     environment_of: EnvironmentOf | None = None,
 ) -> Mapping[str, bytes]:
-    """`given` are the build arguments; for the rest see dockerfile/lint.py."""
+    """Lint a Dockerfile and return the answer. `given` are the build arguments."""
     body = base64.b64encode(text.encode("utf-8", "surrogateescape")).decode()
     check = partial(lint, given=given, excluded=excluded, environment_of=environment_of)
-    results = _results(text, given, check, [_Source(filename=name, data=body)])
+    results = _collect_results(text, given, check, [_Source(filename=name, data=body)])
     failed = bool(results.warnings or results.buildError)
     return {
         "result.json": msgspec.json.encode(results),
-        "result.txt": _text(name, text, results).encode("utf-8", "replace"),
+        "result.txt": _render_text(name, text, results).encode("utf-8", "replace"),
         "result.statuscode": b"1" if failed else b"0",
         "version": VERSION,
     }
 
 
-def rule_url(rule: str) -> str:
-    """Where BuildKit's documentation explains a rule."""
+def make_rule_url(rule: str) -> str:
+    """Return the address of a rule's page in Docker's documentation."""
     words = re.sub(r"(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "-", rule)
     return f"https://docs.docker.com/go/dockerfile/rule/{words.lower()}/"
 
 
-def _results(
+def _collect_results(
     text: str,
     given: Mapping[str, str | None],
     check: Callable[[Dockerfile], Linted],
@@ -107,27 +107,29 @@ def _results(
             raise LintFailed(linted)
     except SampanError as error:
         where = getattr(error, "where", None)
-        failed = _Error(message=build_text(error), location=_location(where))
+        failed = _Error(message=word_failure(error), location=_locate(where))
     warnings = [
         _Warning(
             ruleName=one.rule.name,
             description=one.rule.description,
-            url=rule_url(one.rule.name),
+            url=make_rule_url(one.rule.name),
             detail=one.message,
-            location=_location(one.where),
+            location=_locate(one.where),
         )
         for one in linted.warnings
     ]
     return _Results(warnings=warnings, sources=sources, buildError=failed)
 
 
-def _location(where: SourceRange | None) -> _Location:
+def _locate(where: SourceRange | None) -> _Location:
     if where is None:
         return _Location()
-    return _Location(ranges=[Span(Place(where.first_line), Place(where.last_line))])
+    return _Location(
+        ranges=[LintSpan(LintPosition(where.first_line), LintPosition(where.last_line))]
+    )
 
 
-def _text(name: str, text: str, results: _Results) -> str:
+def _render_text(name: str, text: str, results: _Results) -> str:
     lines: list[str] = []
     source = text.split("\n")
     for warning in results.warnings:

@@ -1,4 +1,4 @@
-"""LLB definitions of clients with a frontend of their own, solved like the steps of a Dockerfile.
+"""Solves the LLB definitions of clients and frontends, like the steps of a Dockerfile.
 
     local://NAME    a directory of the client's        git://, https://    fetched by the engine
 
@@ -14,18 +14,18 @@ import msgspec
 
 from sampan.builder.directory import DirectoryTree
 from sampan.builder.exporters import reconfigure
-from sampan.builder.fetched import Downloaded, WrongDigest, digest_file
+from sampan.builder.fetched import Downloaded, DownloadMismatch, digest_file
 from sampan.builder.git_url import GitUrl, check_git_url
 from sampan.builder.graph import Vertex
-from sampan.builder.joined import GivenFiles
+from sampan.builder.joined import FlatTree
 from sampan.builder.llb.lower import LlbLowering
-from sampan.builder.ops.source import Context
-from sampan.builder.results import State, state_of
+from sampan.builder.ops.source import BuildContext
+from sampan.builder.results import ImageState, require_state
 from sampan.builder.solver import solve_side_by_side
-from sampan.builder.trees import Tree
+from sampan.builder.trees import FileTree
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
 from sampan.engine.builds.buildkit.context import ClientFiles
-from sampan.engine.builds.buildkit.failures import build_failure, build_text, definition_details
+from sampan.engine.builds.buildkit.failures import list_source_details, make_failure, word_failure
 from sampan.engine.builds.buildkit.jobs import BuildJob, BuildJobs
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.errors import InvalidArgument, SampanError, Unsupported
@@ -55,16 +55,18 @@ async def solve_definition(
             lowering = LlbLowering(parts=parts, images=images, contexts=contexts)
             last = lowering.lower(definition)
             result = await solve_side_by_side(solver, last, call.vertices, failed)
-            state = await parts.workers.run(lowering.as_image, state_of(result))
+            state = await parts.workers.run(lowering.as_image, require_state(result))
             return FrontendResult(state, steps=tuple(solver.steps), is_llb=True)
     except SampanError as error:
-        call.vertices.fail(build_text(error))
+        call.vertices.fail(word_failure(error))
         label = failed[0].label if failed else None
-        details = definition_details(definition, label.digest) if label is not None else []
-        raise build_failure(error, details) from error
+        details = list_source_details(definition, label.digest) if label is not None else []
+        raise make_failure(error, details) from error
 
 
-async def fetch_source(jobs: BuildJobs, definition: Definition, build: RunningBuild) -> Tree | None:
+async def fetch_source(
+    jobs: BuildJobs, definition: Definition, build: RunningBuild
+) -> FileTree | None:
     """Fetch the files of a definition that is one source and no image; return None for others.
 
     They stay until the build ends. A client gets the content of a remote archive, and no policy is
@@ -88,7 +90,7 @@ async def fetch_source(jobs: BuildJobs, definition: Definition, build: RunningBu
     return (await job.open_context(path))[0]
 
 
-def configure(images: ImageStore, state: State, config: bytes) -> State:
+def configure(images: ImageStore, state: ImageState, config: bytes) -> ImageState:
     """Store an image with the files of `state` and the client's configuration. Blocks."""
     image = state.image
     if image is None:
@@ -127,7 +129,7 @@ def _parse_address(source: SourceOp) -> GitUrl | str:
     return check_git_url(GitUrl(remote, ref, subdir))
 
 
-def _make_context(files: ClientFiles, source: SourceOp) -> Context:
+def _make_context(files: ClientFiles, source: SourceOp) -> BuildContext:
     if source.identifier.startswith(_LOCAL):
         return _Local(files, source)
     return _Remote(_parse_address(source), source.attrs, files.job)
@@ -140,17 +142,17 @@ class _Local:
         self._files = files
         self._source = source
 
-    async def tree(self, *, whole: bool) -> Tree:
+    async def tree(self, *, whole: bool) -> FileTree:
         name = self._source.identifier.removeprefix(_LOCAL)
         return await self._files.directory(
             f"[internal] load {name}",
             name,
-            only=self._listed("local.followpaths"),
-            without=self._listed("local.excludepatterns"),
-            within=self._listed("local.includepattern"),
+            only=self._parse_list("local.followpaths"),
+            without=self._parse_list("local.excludepatterns"),
+            within=self._parse_list("local.includepattern"),
         )
 
-    def _listed(self, attribute: str) -> list[str]:
+    def _parse_list(self, attribute: str) -> list[str]:
         text = self._source.attrs.get(attribute, "")
         try:
             return msgspec.json.decode(text, type=list[str] | None) or [] if text else []
@@ -166,7 +168,7 @@ class _Remote:
     attributes: Mapping[str, str]
     job: BuildJob
 
-    async def tree(self, *, whole: bool) -> Tree:
+    async def tree(self, *, whole: bool) -> FileTree:
         address, job = self.address, self.job
         if isinstance(address, GitUrl):
             keep = self.attributes.get("git.keepgitdir") == "true"
@@ -181,13 +183,13 @@ class _Remote:
         if wanted := self.attributes.get("http.checksum", ""):
             digest = await job.builds.workers.run(digest_file, found.path)
             if digest != wanted:
-                raise WrongDigest(address, expected=wanted, found=digest)
+                raise DownloadMismatch(address, expected=wanted, found=digest)
         return self._make_tree(found)
 
-    def _make_tree(self, file: Downloaded) -> Tree:
+    def _make_tree(self, file: Downloaded) -> FileTree:
         name = Path(self.attributes.get("http.filename", "") or file.name).name
         mode = 0o600
         with suppress(ValueError):
             mode = int(self.attributes.get("http.perm", "") or "0600", 8)
         entry = Entry(name=name, mode=mode, size_bytes=file.size_bytes, mtime_ns=file.mtime_ns)
-        return GivenFiles([(entry, file.path)])
+        return FlatTree([(entry, file.path)])

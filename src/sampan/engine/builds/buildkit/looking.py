@@ -12,8 +12,8 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.builder.dockerfile.glob import matcher
-from sampan.builder.trees import Found, Tree, resolve
+from sampan.builder.dockerfile.glob import make_matcher
+from sampan.builder.trees import FileTree, ResolvedEntry, resolve
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.fileentry import entry_of, kind_of
 from sampan.lib.tarstream import Entry, Kind
@@ -28,11 +28,12 @@ class NothingThere(NotFound):
         super().__init__(f"lstat {path}: no such file or directory")
 
 
-def list_tree(tree: Tree, path: str, pattern: str) -> list[Entry]:
+def list_tree(tree: FileTree, path: str, pattern: str) -> list[Entry]:
+    """Return a folder's entries whose names match `pattern` ("": all). Raises NothingThere."""
     folder = _resolve(tree, path)
     if folder.entry.kind is not Kind.DIRECTORY:
         raise InvalidArgument(f"readdir {path}: not a directory")
-    matches = matcher(pattern) if pattern else None
+    matches = make_matcher(pattern) if pattern else None
     found = []
     for name in tree.names(folder.path):
         if matches is not None and not matches(name):
@@ -43,7 +44,7 @@ def list_tree(tree: Tree, path: str, pattern: str) -> list[Entry]:
     return found
 
 
-def stat_tree(tree: Tree, path: str) -> Entry:
+def stat_tree(tree: FileTree, path: str) -> Entry:
     """Return the entry at `path`, links followed, under its last name. Raises NothingThere."""
     return _shorten(_resolve(tree, path).entry)
 
@@ -52,14 +53,15 @@ def _shorten(entry: Entry) -> Entry:
     return msgspec.structs.replace(entry, name=entry.name.rpartition("/")[2])
 
 
-def _resolve(tree: Tree, path: str) -> Found:
+def _resolve(tree: FileTree, path: str) -> ResolvedEntry:
     found = resolve(tree, path.strip("/"))
     if found is None:
         raise NothingThere(path)
     return found
 
 
-def read_tree(tree: Tree, path: str, span: FileRange) -> bytes:
+def read_tree(tree: FileTree, path: str, span: FileRange) -> bytes:
+    """Return a range of a file; length 0 is all of it. Raises NothingThere, InvalidArgument."""
     entry = _resolve(tree, path).entry
     if entry.kind is not Kind.REGULAR:
         raise InvalidArgument(f"read {path}: is not a file")
@@ -71,13 +73,17 @@ def read_tree(tree: Tree, path: str, span: FileRange) -> bytes:
 
 
 def stat_file(root: Path, path: str) -> Entry:
-    """Links are followed, inside the mount. Raises NothingThere."""
-    with _opened(root, path, os.O_PATH) as held:
-        return _entry(path.rstrip("/").rpartition("/")[2], os.fstat(held))
+    """Return the entry at `path` below `root`; links are followed inside it. Raises
+    NothingThere.
+    """
+    with _open_inside(root, path, os.O_PATH) as held:
+        return _make_entry(path.rstrip("/").rpartition("/")[2], os.fstat(held))
 
 
 def read_file(root: Path, path: str, span: FileRange) -> bytes:
-    """`span` is offset and length, 0 for all. Raises NothingThere, InvalidArgument."""
+    """Return a range of a file below `root`; length 0 is all of it. Raises NothingThere,
+    InvalidArgument.
+    """
     offset, length = span.Offset, span.Length
     if min(offset, length) < 0:
         raise InvalidArgument(f"read {path}: invalid range")
@@ -96,22 +102,24 @@ def read_file(root: Path, path: str, span: FileRange) -> bytes:
 
 
 def list_folder(root: Path, path: str, pattern: str) -> list[Entry]:
-    """`pattern` is for names, "" for all. Raises NothingThere, InvalidArgument."""
-    matches = matcher(pattern) if pattern else None
+    """Return the entries below `root` of a folder, by `pattern` ("": all). Raises NothingThere,
+    InvalidArgument.
+    """
+    matches = make_matcher(pattern) if pattern else None
     found = []
-    with _opened(root, path, os.O_RDONLY | os.O_DIRECTORY) as folder:
+    with _open_inside(root, path, os.O_RDONLY | os.O_DIRECTORY) as folder:
         for name in sorted(os.listdir(folder)):  # noqa: PTH208 - of a descriptor
             if matches is not None and not matches(name):
                 continue
             with suppress(FileNotFoundError):  # gone meanwhile
                 facts = os.stat(name, dir_fd=folder, follow_symlinks=False)
                 link = os.readlink(name, dir_fd=folder) if stat.S_ISLNK(facts.st_mode) else ""
-                found.append(_entry(name, facts, link))
+                found.append(_make_entry(name, facts, link))
     return found
 
 
 @contextmanager
-def _opened(root: Path, path: str, flags: int) -> Iterator[int]:
+def _open_inside(root: Path, path: str, flags: int) -> Iterator[int]:
     try:
         held = open_beneath(root, path, flags)
     except NotADirectoryError:
@@ -124,7 +132,7 @@ def _opened(root: Path, path: str, flags: int) -> Iterator[int]:
         os.close(held)
 
 
-def _entry(name: str, facts: os.stat_result, link: str = "") -> Entry:
+def _make_entry(name: str, facts: os.stat_result, link: str = "") -> Entry:
     kind = kind_of(facts)
     if kind is None:
         raise InvalidArgument(f"{name} is a socket")

@@ -1,4 +1,4 @@
-"""One container of somebody who drives a build, as its calls see it. See containers.py."""
+"""A container of a debugging client or a frontend, and the programs in it. See containers.py."""
 
 import asyncio
 from collections.abc import Sequence
@@ -22,9 +22,10 @@ class NoSuchMount(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MadeContainer:
-    """`step` is what its programs have in common; `roots` are its mounts in the client's order,
-    None for what is only in memory."""
+class ClientContainer:
+    """`step` has the settings that its programs share; `roots` are the paths of its mounts in the
+    client's order, None for a tmpfs.
+    """
 
     container: HeldContainer
     step: ExecStep
@@ -33,7 +34,7 @@ class MadeContainer:
     entitlements: frozenset[str]
 
     def root(self, index: int) -> Path:
-        """Raises NoSuchMount, InvalidArgument."""
+        """Return the path of the mount with that index. Raises NoSuchMount, InvalidArgument."""
         if not 0 <= index < len(self.roots):
             raise NoSuchMount(index, len(self.roots))
         found = self.roots[index]
@@ -42,7 +43,7 @@ class MadeContainer:
         return found
 
     async def start(self, wanted: InitMessage) -> HeldProgram:
-        """Raises NotEntitled, SecretMissing, and what HeldContainer.start does."""
+        """Start a program in the container. Raises NotEntitled, SecretMissing, LaunchFailed."""
         meta = wanted.Meta
         if meta is None or not meta.args:
             raise InvalidArgument("no command specified")
@@ -67,10 +68,10 @@ class MadeContainer:
         return await self.container.start(step, stdin=0 in unpack_integers(wanted.Fds))
 
 
-class Slot:
-    """From the wish for a container to its end."""
+class ContainerSlot:
+    """The place of a container, from its request to its removal."""
 
     def __init__(self) -> None:
-        self.made: asyncio.Future[MadeContainer] = asyncio.get_running_loop().create_future()
+        self.made: asyncio.Future[ClientContainer] = asyncio.get_running_loop().create_future()
         self.released = asyncio.Event()
         self.holding: asyncio.Future[None] | None = None  # done when nothing of it is left

@@ -15,8 +15,8 @@ from collections.abc import Mapping
 from sampan.builder.git_url import parse_git_url
 from sampan.builder.llb.lower import RESULT
 from sampan.builder.named import Named, NamedFiles, NamedImage, NamedState
-from sampan.builder.results import State
-from sampan.builder.trees import Tree
+from sampan.builder.results import ImageState
+from sampan.builder.trees import FileTree
 from sampan.engine.builds.buildkit.context import ClientFiles, FetchedContext
 from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.errors import InvalidArgument, Unsupported
@@ -37,11 +37,13 @@ class UnknownInput(InvalidArgument):
         super().__init__(f"the input {name} is not a result of this engine")
 
 
-def definition_of(state: State) -> Definition | None:
+def define_state(state: ImageState) -> Definition | None:
+    """Return a definition that names a result by its image's id; None for the empty state."""
     return None if state.image is None else _define(f"{_RESULT}{state.image.id}")
 
 
-def failed_definition(name: str) -> Definition:
+def define_failure(name: str) -> Definition:
+    """Return a definition that stands for the deferred failure `name`."""
     return _define(f"{_FAILED}{name}")
 
 
@@ -52,14 +54,14 @@ def _define(identifier: str) -> Definition:
 
 
 def find_failed(definition: Definition) -> str:
-    """The name of the failure that it is about; "" for none."""
+    """Return the name of the failure that a definition stands for, or ""."""
     sources = [decode(Op, op).source for op in definition.ops]
     named = (one.identifier for one in sources if one is not None)
     return next((one.removeprefix(_FAILED) for one in named if one.startswith(_FAILED)), "")
 
 
 def is_result(definition: Definition) -> bool:
-    """Whether it is about nothing but an image that was built here."""
+    """Return whether the definition only names an image that was built here."""
     sources = [decode(Op, op).source for op in definition.ops[:2]]
     named = [one for one in sources if one is not None and one.identifier.startswith(_RESULT)]
     return len(named) == 1 and len(definition.ops) == len(sources)
@@ -72,9 +74,9 @@ class RemoteContext:
     url: str
     job: BuildJob
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    _tree: Tree | None = None
+    _tree: FileTree | None = None
 
-    async def tree(self, *, whole: bool) -> Tree:
+    async def tree(self, *, whole: bool) -> FileTree:
         async with self._lock:
             if self._tree is None:
                 self._tree, _ = await self.job.open_context(
@@ -102,10 +104,12 @@ def resolve_named(named: Mapping[str, str], files: ClientFiles) -> dict[str, Nam
     return found
 
 
-def get_input(job: BuildJob, key: str) -> State:
+def get_input(job: BuildJob, key: str) -> ImageState:
     """Return another build's result, which came with the request. Blocks. Raises UnknownInput."""
     for op in job.call.inputs.get(key, Definition()).ops:
         source = decode(Op, op).source
         if source is not None and source.identifier.startswith(_RESULT):
-            return State(job.builds.images.get(Digest(source.identifier.removeprefix(_RESULT))))
+            return ImageState(
+                job.builds.images.get(Digest(source.identifier.removeprefix(_RESULT)))
+            )
     raise UnknownInput(key)

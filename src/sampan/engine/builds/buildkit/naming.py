@@ -1,4 +1,4 @@
-"""What a built image is called: here, and in the registries that it is pushed to.
+"""The names of a built image, here and in the registries that it is pushed to.
 
     name=a,b                        names here, and in their registries with push=true
     push=true,push-by-digest=true   no tag anywhere: the registry knows it by its digest, and so do
@@ -29,9 +29,10 @@ class TagWithDigest(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True)
-class Naming:
-    """`known_as` are repositories: their names with the image's digest mean it here. What is in
-    `pushes` without a tag is pushed by its digest alone."""
+class ImageNaming:
+    """`tags` are names here; in the repositories `known_as` the image is known by its digest. A
+    name in `pushes` without a tag is pushed by digest.
+    """
 
     tags: tuple[Reference, ...] = ()
     known_as: tuple[str, ...] = ()
@@ -39,23 +40,25 @@ class Naming:
 
     @property
     def goes_by_digest(self) -> bool:
-        """So that the digest has to be known before it gets its names."""
+        """Return whether the manifest's digest is needed before the image gets its names."""
         return bool(self.known_as) or any(one not in self.tags for one in self.pushes)
 
     @property
     def told(self) -> str:
-        """As clients are told."""
+        """The names for the client's response, with commas between them."""
         return ",".join(map(str, self.tags or self.pushes))
 
 
-def names_of(exporter: Exporter) -> list[Reference]:
-    """With their tags."""
-    return [name.with_default_tag() for name in _given(exporter)]
+def list_names(exporter: Exporter) -> list[Reference]:
+    """Return the exporter's names; `latest` is added to those without a tag."""
+    return [name.with_default_tag() for name in _parse_names(exporter)]
 
 
-def plan_naming(exporter: Exporter) -> Naming:
-    """For an image that goes into the store. Raises NothingToName, TagWithDigest."""
-    given, is_pushed = _given(exporter), is_on(exporter, "push")
+def plan_naming(exporter: Exporter) -> ImageNaming:
+    """Return the names that an image in the store gets and is pushed under. Raises NothingToName,
+    TagWithDigest.
+    """
+    given, is_pushed = _parse_names(exporter), is_on(exporter, "push")
     if is_pushed and not given:
         raise NothingToName
     names = tuple(name.with_default_tag() for name in given)
@@ -66,14 +69,14 @@ def plan_naming(exporter: Exporter) -> Naming:
             if name != name.without_tag():
                 raise TagWithDigest(name)
         tags, pushes = (), tuple(given)
-    return Naming(tags, tuple(_repositories(exporter, given)), pushes)
+    return ImageNaming(tags, tuple(_list_repositories(exporter, given)), pushes)
 
 
-def _given(exporter: Exporter) -> list[Reference]:
+def _parse_names(exporter: Exporter) -> list[Reference]:
     return [parse_reference(name) for name in exporter.Attrs.get("name", "").split(",") if name]
 
 
-def _repositories(exporter: Exporter, given: list[Reference]) -> list[str]:
+def _list_repositories(exporter: Exporter, given: list[Reference]) -> list[str]:
     if is_off(exporter, "store"):
         return []
     found = [name.name for name in given] if is_on(exporter, "name-canonical") else []

@@ -1,4 +1,4 @@
-"""The attributes of a frontend request, checked: what to build and how.
+"""The checked attributes of a frontend request.
 
     filename, target, platform, no-cache, image-resolve-mode, build-arg:NAME, label:NAME
     requestid                                          a question about the Dockerfile
@@ -21,7 +21,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from sampan.engine.builds.buildkit.attesting import Attested, parse_attested
+from sampan.engine.builds.buildkit.attesting import AttestationOptions, parse_attested
 from sampan.engine.builds.buildkit.describing import QUESTIONS
 from sampan.engine.builds.caches import REGISTRY, CacheOption
 from sampan.engine.builds.request import KEEP_GIT_ARGUMENT, is_true
@@ -75,7 +75,7 @@ class _CacheEntry(msgspec.Struct, frozen=True, rename={"type": "Type", "attrs": 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FrontendOptions:
-    """`sessions`: for which of the client's directories another session is to be asked."""
+    """`sessions` names the session of each directory that the build's own doesn't serve."""
 
     filename: str
     target: str
@@ -100,13 +100,15 @@ class FrontendOptions:
     explain: bool  # say of each step why it isn't cached
     question: str  # about the Dockerfile; nothing is built then
     imports: tuple[CacheOption, ...]
-    attested: Attested
+    attested: AttestationOptions
     attributes: Mapping[str, str]  # all of them
     unknown: tuple[str, ...]  # names of attributes that mean nothing here
 
 
 def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptions:
-    """Raises UnsupportedFrontend, Unsupported, InvalidArgument."""
+    """Parse and check a frontend's attributes. Raises UnsupportedFrontend, Unsupported,
+    InvalidArgument.
+    """
     if frontend not in {DOCKERFILE_FRONTEND, GATEWAY_FRONTEND}:
         raise UnsupportedFrontend(frontend)
     _refuse(attributes)
@@ -131,7 +133,7 @@ def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptio
         pull=attributes.get("image-resolve-mode", "") == "pull",
         platform=platforms[0] if platforms else None,
         platforms=(platforms or (host_platform(),)) if is_index else (),
-        host=host_settings(attributes),
+        host=parse_host_settings(attributes),
         context_directory=attributes.get("contextkey", "") or "context",
         dockerfile_directory=attributes.get("dockerfilekey", "") or "dockerfile",
         has_own_dockerfile="dockerfilekey" in attributes,
@@ -144,7 +146,7 @@ def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptio
         squash=is_true(attributes.get("squash", "")),
         explain=attributes.get(BUILD_ARG + EXPLAIN_ARGUMENT, "") not in {"", "0", "false"},
         question=attributes.get("requestid", ""),
-        imports=_imports(attributes),
+        imports=_parse_imports(attributes),
         attested=parse_attested(strip_prefix(attributes, ATTEST)),
         attributes=attributes,
         unknown=tuple(name for name in attributes if not _is_known(name)),
@@ -152,6 +154,7 @@ def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptio
 
 
 def _refuse(attributes: Mapping[str, str]) -> None:
+    """Raise for attributes that this engine doesn't support."""
     request = attributes.get("requestid", "")
     if request and request not in QUESTIONS:
         raise Unsupported(f"the frontend request {request} is not supported by this engine")
@@ -167,7 +170,7 @@ def _is_known(name: str) -> bool:
     return name in _USED or name.startswith((*_PREFIXES, *_TOLD))
 
 
-def _imports(attributes: Mapping[str, str]) -> tuple[CacheOption, ...]:
+def _parse_imports(attributes: Mapping[str, str]) -> tuple[CacheOption, ...]:
     names = filter(None, attributes.get("cache-from", "").split(","))
     found = [CacheOption(REGISTRY, {"ref": name}) for name in names]
     text = attributes.get("cache-imports", "")
@@ -181,7 +184,7 @@ def _imports(attributes: Mapping[str, str]) -> tuple[CacheOption, ...]:
 
 
 def strip_prefix(attributes: Mapping[str, str], prefix: str) -> dict[str, str]:
-    """Those that begin with it, by the rest of their names."""
+    """Return the attributes whose names begin with `prefix`, without it."""
     return {
         name.removeprefix(prefix): value
         for name, value in attributes.items()
@@ -189,29 +192,29 @@ def strip_prefix(attributes: Mapping[str, str], prefix: str) -> dict[str, str]:
     }
 
 
-def host_settings(attributes: Mapping[str, str]) -> HostSettings:
-    """How programs run. Raises BadAttribute."""
+def parse_host_settings(attributes: Mapping[str, str]) -> HostSettings:
+    """Return the network and the limits of RUN steps. Raises BadAttribute."""
     network = attributes.get(NETWORK_MODE, "")
     if network not in _NETWORKS:
         raise BadAttribute(NETWORK_MODE, network)
     return HostSettings(
         NetworkMode=_NETWORKS[network],
-        ExtraHosts=_extra_hosts(attributes.get("add-hosts", "")) or None,
-        ShmSize=_number("shm-size", attributes.get("shm-size", "")),
-        Ulimits=_ulimits(attributes.get("ulimit", "")) or None,
+        ExtraHosts=_parse_extra_hosts(attributes.get("add-hosts", "")) or None,
+        ShmSize=_parse_number("shm-size", attributes.get("shm-size", "")),
+        Ulimits=_parse_ulimits(attributes.get("ulimit", "")) or None,
         CgroupParent=attributes.get("cgroup-parent", ""),
-        Memory=_number("memory", attributes.get("memory", "")),
-        MemorySwap=_number("memswap", attributes.get("memswap", "")),
-        CpuShares=_number("cpushares", attributes.get("cpushares", "")),
-        CpuPeriod=_number("cpuperiod", attributes.get("cpuperiod", "")),
-        CpuQuota=_number("cpuquota", attributes.get("cpuquota", "")),
+        Memory=_parse_number("memory", attributes.get("memory", "")),
+        MemorySwap=_parse_number("memswap", attributes.get("memswap", "")),
+        CpuShares=_parse_number("cpushares", attributes.get("cpushares", "")),
+        CpuPeriod=_parse_number("cpuperiod", attributes.get("cpuperiod", "")),
+        CpuQuota=_parse_number("cpuquota", attributes.get("cpuquota", "")),
         CpusetCpus=attributes.get("cpusetcpus", ""),
         CpusetMems=attributes.get("cpusetmems", ""),
     )
 
 
-def _extra_hosts(text: str) -> list[str]:
-    """`name=address,...` to Docker's `name:address`."""
+def _parse_extra_hosts(text: str) -> list[str]:
+    """Convert `name=address,...` to Docker's `name:address`."""
     found = []
     for entry in filter(None, text.split(",")):
         name, equals, address = entry.partition("=")
@@ -221,18 +224,18 @@ def _extra_hosts(text: str) -> list[str]:
     return found
 
 
-def _ulimits(text: str) -> list[Ulimit]:
-    """`name=soft:hard,...`."""
+def _parse_ulimits(text: str) -> list[Ulimit]:
+    """Parse `name=soft:hard,...`."""
     found = []
     for entry in filter(None, text.split(",")):
         name, _, limits = entry.partition("=")
         soft, _, hard = limits.partition(":")
-        number = _number("ulimit", soft)
-        found.append(Ulimit(Name=name, Soft=number, Hard=_number("ulimit", hard or soft)))
+        number = _parse_number("ulimit", soft)
+        found.append(Ulimit(Name=name, Soft=number, Hard=_parse_number("ulimit", hard or soft)))
     return found
 
 
-def _number(name: str, text: str) -> int:
+def _parse_number(name: str, text: str) -> int:
     try:
         return int(text or "0")
     except ValueError:

@@ -14,32 +14,33 @@ import msgspec
 
 from sampan.builder.build_spec import BuildSpec
 from sampan.builder.named import Named
-from sampan.builder.results import State
-from sampan.engine.builds.buildkit.named import definition_of
+from sampan.builder.results import ImageState
+from sampan.engine.builds.buildkit.named import define_state
 from sampan.lib.dataclass import replace
 from sampan.oci import image_config
 from sampan.oci.platform import Platform
 from sampan.wire.buildkit.gateway import Ref, RefMap, Result
 
-States = Mapping[Platform, State]
+States = Mapping[Platform, ImageState]
 
 FOR_PLATFORM = "::"
 
 
-def specs_of(
+def split_by_platform(
     spec: BuildSpec, platforms: Sequence[Platform], scratch: Path
 ) -> Iterator[tuple[BuildSpec, Path]]:
-    """What is to be built, and an empty directory for each. No platform was asked for: `spec`."""
+    """Yield a spec and a new empty directory for each platform; without any, the given ones."""
     if not platforms:
         yield spec, scratch
     for number, platform in enumerate(platforms):
         folder = scratch / f"platform-{number}"
         folder.mkdir()
-        named = _named_for(spec.named, platform)
+        named = _select_named(spec.named, platform)
         yield replace(spec, platform=platform, named=named, name=f"{spec.name} {platform}"), folder
 
 
-def _named_for(named: Mapping[str, Named], platform: Platform) -> dict[str, Named]:
+def _select_named(named: Mapping[str, Named], platform: Platform) -> dict[str, Named]:
+    """Return the named contexts as one platform sees them."""
     found = {name: one for name, one in named.items() if FOR_PLATFORM not in name}
     for name, one in named.items():
         plain, separator, wanted = name.partition(FOR_PLATFORM)
@@ -48,10 +49,10 @@ def _named_for(named: Mapping[str, Named], platform: Platform) -> dict[str, Name
     return found
 
 
-def result_of(states: States, identifier: str) -> Result:
-    """References are made of `identifier` and the platform."""
+def make_result(states: States, identifier: str) -> Result:
+    """Return the gateway's result, with a reference and a configuration for each platform."""
     refs = {
-        str(platform): Ref(reference_of(identifier, platform), definition_of(state))
+        str(platform): Ref(make_platform_reference(identifier, platform), define_state(state))
         for platform, state in states.items()
     }
     listed = [
@@ -65,12 +66,12 @@ def result_of(states: States, identifier: str) -> Result:
     return Result(refs=RefMap(refs), metadata=metadata)
 
 
-def find_state(states: States, reference: str, otherwise: State) -> State:
-    """That of the platform that the reference is for."""
+def find_state(states: States, reference: str, otherwise: ImageState) -> ImageState:
+    """Return the state of the platform that `reference` ends with, or `otherwise`."""
     return next(
         (state for one, state in states.items() if reference.endswith(f"-{one}")), otherwise
     )
 
 
-def reference_of(identifier: str, platform: Platform) -> str:
+def make_platform_reference(identifier: str, platform: Platform) -> str:
     return f"{identifier}-{platform}"

@@ -69,7 +69,7 @@ class SessionPolicy:
         return parse_reference(other.identifier.removeprefix(_IMAGE))
 
     async def check_directory(self, name: str) -> None:
-        """One of the client's own. Raises SourceDenied."""
+        """Ask the policy about one of the client's directories. Raises SourceDenied."""
 
         async def find() -> SourceMeta:
             return SourceMeta()
@@ -92,6 +92,7 @@ class SessionPolicy:
         await self._check_fixed(SourceOp(identifier, {_FULL_URL: url.remote}), find)
 
     async def _check_fixed(self, source: SourceOp, learn: Learn) -> None:
+        """Ask the policy about a source that it can't replace by another."""
         other = await self._check(source, None, learn)
         if other is not None and other.identifier != source.identifier:
             raise PolicyWantsMore(source.identifier, f"{other.identifier} instead")
@@ -99,7 +100,7 @@ class SessionPolicy:
     async def _check(
         self, source: SourceOp, platform: PlatformMessage | None, learn: Learn
     ) -> SourceOp | None:
-        """What to take in its place; None: the source itself."""
+        """Ask the policy until it decides; return the source to take instead, or None."""
         caller = await self._caller()
         meta = SourceMeta(Source=source)
         for _ in range(_MOST_QUESTIONS):
@@ -121,7 +122,7 @@ class SessionPolicy:
 
 
 def _check_wish(source: str, wish: MetaWish) -> None:
-    """Raises PolicyWantsMore."""
+    """Raise PolicyWantsMore if the policy asks for facts that this engine can't find."""
     if wish.Image is not None and (wish.Image.AttestationChain or wish.Image.ResolveAttestations):
         raise PolicyWantsMore(source, "signatures and attestations")
     if wish.Git is not None and wish.Git.ReturnObject:

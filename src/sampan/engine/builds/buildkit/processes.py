@@ -1,4 +1,4 @@
-"""ExecProcess: one call for all programs that somebody runs in containers of a build.
+"""ExecProcess: one call for all programs that a client runs in the containers of a build.
 
     -> Init            the program begins                     <- Started
     -> File            its standard input, or that one's end  <- File: output, or its end
@@ -37,7 +37,7 @@ log = logging.getLogger(__name__)
 Start = Callable[[InitMessage], Awaitable[HeldProgram]]
 
 
-class Processes:
+class ExecProcesses:
     """The programs of one call, by the names that the client gave them."""
 
     def __init__(self, stream: Stream, start: Start) -> None:
@@ -48,8 +48,10 @@ class Processes:
         self._sending = asyncio.Lock()  # a long message goes out in pieces
 
     async def run(self) -> None:
-        """Until the client has no more to say and all has ended. Raises InvalidArgument, NotFound,
-        AlreadyExists for messages that make no sense."""
+        """Handle the client's messages until it has finished and all programs have ended.
+
+        Raises InvalidArgument, NotFound, AlreadyExists for messages that make no sense.
+        """
         try:
             while (data := await self._stream.receive()) is not None:
                 await self._take(decode(ExecMessage, data))
@@ -92,7 +94,7 @@ class _Process:
         self._over = False
 
     async def take(self, message: ExecMessage) -> None:
-        """Waits while the program doesn't read."""
+        """Queue input, a signal or a size for the program; wait while it doesn't read its input."""
         if self._over:
             return
         if message.File is None:
@@ -105,7 +107,7 @@ class _Process:
             await self._input.put(message.File)
 
     async def run(self, starting: Awaitable[HeldProgram], wanted: InitMessage) -> None:
-        """To the program's end, which is told."""
+        """Start the program, pass its output on, and report its end."""
         open_fds = {1, 2} & set(unpack_integers(wanted.Fds))
         ended = ExitMessage()
         try:
@@ -113,12 +115,12 @@ class _Process:
             # read what the first one says, and hear nothing more until they read it.
             await self._send(ExecMessage(self._name, Started=Empty()))
             code = await self._follow(await starting, open_fds)
-            ended = _failure(code, f"exit code: {code}") if code else ended
+            ended = _make_exit(code, f"exit code: {code}") if code else ended
         except SampanError as error:
-            ended = _failure(UNKNOWN_EXIT, error.message)
+            ended = _make_exit(UNKNOWN_EXIT, error.message)
         except Exception as error:  # the client waits for an end, whatever has happened
             log.exception("a client's program failed")
-            ended = _failure(UNKNOWN_EXIT, f"{type(error).__name__}: {error}")
+            ended = _make_exit(UNKNOWN_EXIT, f"{type(error).__name__}: {error}")
         finally:
             self._over = True
             while not self._input.empty():  # whoever waits to put more
@@ -129,9 +131,10 @@ class _Process:
         await self._send(ExecMessage(self._name, Done=Empty()))
 
     async def _follow(self, program: HeldProgram, open_fds: set[int]) -> int:
+        """Pass input, signals and output until the program ends; kill it when cancelled."""
         helpers = [
             asyncio.ensure_future(self._feed(program)),
-            asyncio.ensure_future(self._obey(program)),
+            asyncio.ensure_future(self._apply_orders(program)),
         ]
         code = None
         try:
@@ -157,7 +160,7 @@ class _Process:
                 program.close_input()
                 return
 
-    async def _obey(self, program: HeldProgram) -> None:
+    async def _apply_orders(self, program: HeldProgram) -> None:
         while True:
             order = await self._orders.get()
             try:
@@ -174,5 +177,5 @@ async def _kill(program: HeldProgram) -> None:
         await program.kill(signal.SIGKILL)
 
 
-def _failure(code: int, text: str) -> ExitMessage:
+def _make_exit(code: int, text: str) -> ExitMessage:
     return ExitMessage(code, Status(Code.UNKNOWN, text))

@@ -12,13 +12,13 @@ from sampan.engine.builds.buildkit.annotations import (
     INDEX_ENTRY,
     MANIFEST,
     MANIFEST_ENTRY,
-    annotations_for,
     annotations_of,
+    select_annotations,
 )
 from sampan.engine.builds.buildkit.build_call import BuildResult
-from sampan.engine.builds.buildkit.evidence import Evidence
+from sampan.engine.builds.buildkit.evidence import Attester
 from sampan.engine.builds.buildkit.exporter_attributes import form_of, is_on
-from sampan.engine.builds.buildkit.naming import Naming, names_of
+from sampan.engine.builds.buildkit.naming import ImageNaming, list_names
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass
 from sampan.oci import manifest as manifests
@@ -32,7 +32,7 @@ from sampan.store.index_writer import IndexWriter, Part
 from sampan.store.leases import Lease, Leases
 from sampan.wire.buildkit.control import Exporter
 
-NO_NAMES = Naming()
+NO_NAMES = ImageNaming()
 
 
 class OnlyOci(InvalidArgument):
@@ -41,16 +41,17 @@ class OnlyOci(InvalidArgument):
 
 
 @dataclass(frozen=True, slots=True)
-class Published:
-    """`found` is the image for this machine, as a part of `top`; that has the annotations of its
-    entry in a layout."""
+class StoredResult:
+    """`top` is the manifest or index, with the annotations of its entry in a layout; `found` is the
+    image in it for this machine.
+    """
 
     top: Descriptor
     found: Named
 
 
-class Publisher:
-    """Its methods block; `lease` keeps what they write."""
+class ResultWriter:
+    """Writes manifests and indexes. Its methods block; `lease` keeps their blobs."""
 
     def __init__(self, images: ImageStore, content: ContentStore) -> None:
         self._images = images
@@ -60,15 +61,17 @@ class Publisher:
         self,
         result: BuildResult,
         exporter: Exporter,
-        evidence: Evidence,
+        evidence: Attester,
         lease: Lease,
-        naming: Naming = NO_NAMES,
-    ) -> Published:
-        """The commit point of its names here. Raises OnlyOci."""
+        naming: ImageNaming = NO_NAMES,
+    ) -> StoredResult:
+        """Write the result's manifest or index, and give it its names: the commit point. Raises
+        OnlyOci.
+        """
         writer = IndexWriter(self._images, self._content)
         if result.is_index:
             top, parts = self._write_index(writer, result, exporter, evidence, lease)
-            told = annotations_for(exporter, INDEX_ENTRY)
+            told = select_annotations(exporter, INDEX_ENTRY)
         else:
             image = result.image
             top = writer.write_manifest(image, lease, annotations_of(exporter), form_of(exporter))
@@ -77,35 +80,35 @@ class Publisher:
         if told:
             top = msgspec.structs.replace(top, annotations=told)
         found = writer.publish(top, parts, tags=naming.tags, known_as=naming.known_as)
-        return Published(top, Named(found, top.digest))
+        return StoredResult(top, Named(found, top.digest))
 
     def _write_index(
         self,
         writer: IndexWriter,
         result: BuildResult,
         exporter: Exporter,
-        evidence: Evidence,
+        evidence: Attester,
         lease: Lease,
     ) -> tuple[Descriptor, Sequence[Part]]:
         parts, form = [], form_of(exporter)
         if not form.is_oci:
             _check_docker_types(result, exporter)
-        names = names_of(exporter)
+        names = list_names(exporter)
         for platform, image in result.images.items():
-            annotations = annotations_for(exporter, MANIFEST, platform)
+            annotations = select_annotations(exporter, MANIFEST, platform)
             manifest = writer.write_manifest(image, lease, annotations, form)
             part = Part(
                 image,
                 manifest,
                 evidence.attest(self._images, image, manifest.digest, names, platform),
                 platform=platform,
-                annotations=annotations_for(exporter, MANIFEST_ENTRY, platform),
+                annotations=select_annotations(exporter, MANIFEST_ENTRY, platform),
             )
             parts.append(part)
         top = writer.write_index(
             parts,
             lease,
-            annotations_for(exporter, INDEX),
+            select_annotations(exporter, INDEX),
             is_oci=form.is_oci,
             as_artifacts=is_on(exporter, "oci-artifact"),
         )
@@ -113,15 +116,15 @@ class Publisher:
 
 
 def _check_docker_types(result: BuildResult, exporter: Exporter) -> None:
-    """Docker's own kind of index has no place for these."""
+    """Raise OnlyOci for attestations and annotations, which Docker's index can't hold."""
     if result.attested:
         raise OnlyOci("attestations")
-    if any(annotations_for(exporter, level) for level in (INDEX, INDEX_ENTRY, MANIFEST_ENTRY)):
+    if any(select_annotations(exporter, level) for level in (INDEX, INDEX_ENTRY, MANIFEST_ENTRY)):
         raise OnlyOci("annotations")
 
 
 class ManifestWriter:
-    """Its methods block."""
+    """Writes the manifest of a built image that has annotations; others get one when pushed."""
 
     def __init__(self, images: ImageStore, content: ContentStore, leases: Leases) -> None:
         self._images = images
@@ -129,8 +132,10 @@ class ManifestWriter:
         self._leases = leases
 
     def describe(self, image: Image, annotations: dict[str, str], *, oci: bool = False) -> Image:
-        """The image with exactly these annotations, whatever a build of equal content gave it
-        before. `oci`: its manifest is one of OCI's, even without any."""
+        """Give the image exactly these annotations, whatever an equal build gave it before. Blocks.
+
+        With `oci` it gets an OCI manifest even without annotations.
+        """
         known = find_manifest(self._content, image)
         if known is None or not image.built_here:
             if not annotations and not oci:

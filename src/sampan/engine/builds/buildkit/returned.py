@@ -1,4 +1,4 @@
-"""What frontends and clients return at the end: references to results, and images' configurations.
+"""The results that frontends and clients return: references, and configurations of images.
 
 ref                  containerimage.config               one image
 refs by platform     containerimage.config/PLATFORM      an index
@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from sampan.builder.results import State
+from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import FrontendResult
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import replace
@@ -20,7 +20,7 @@ _PLATFORMS = "refs.platforms"
 _FOR_CLIENT = "frontend."  # metadata that a frontend has for the client
 
 OciPlatform = Platform  # a field below has its name
-Configure = Callable[[State, bytes], State]
+Configure = Callable[[ImageState, bytes], ImageState]
 
 
 class _Listed(msgspec.Struct, frozen=True):
@@ -32,8 +32,8 @@ class _Platforms(msgspec.Struct, frozen=True):
     Platforms: list[_Listed] = []
 
 
-def references_of(result: Result) -> dict[str, str]:
-    """Identifiers by platform; that of a lone one by ""."""
+def list_references(result: Result) -> dict[str, str]:
+    """Return the ids of the returned results by platform; a lone result's key is ""."""
     if result.refs is not None and result.refs.refs:
         return {key: one.id for key, one in result.refs.refs.items()}
     if result.refsDeprecated is not None and result.refsDeprecated.refs:
@@ -41,27 +41,33 @@ def references_of(result: Result) -> dict[str, str]:
     return {"": result.ref.id if result.ref is not None else result.refDeprecated}
 
 
-def answers_of(result: Result) -> dict[str, bytes]:
-    """What a frontend has to say to the client."""
+def select_answers(result: Result) -> dict[str, bytes]:
+    """Return the metadata that a frontend has for the client."""
     return {name: one for name, one in result.metadata.items() if name.startswith(_FOR_CLIENT)}
 
 
 def join_results(
     found: Mapping[str, FrontendResult], result: Result, configure: Configure
 ) -> FrontendResult:
-    """`found` are the results by the keys of `references_of`. Blocks. Raises InvalidArgument."""
+    """Join results by platform into one, and add the returned configurations. Blocks. Raises
+    InvalidArgument.
+    """
     first = next(iter(found.values()))
     if all(one is first for one in found.values()) and not first.is_llb:
         return first  # the built-in frontend's: each reference leads to all of them
     states = {
-        key: _configured(one, result.metadata.get(f"{CONFIG}/{key}" if key else CONFIG), configure)
+        key: _configure_state(
+            one, result.metadata.get(f"{CONFIG}/{key}" if key else CONFIG), configure
+        )
         for key, one in found.items()
     }
-    answers = {name: value.decode("utf-8", "replace") for name, value in answers_of(result).items()}
+    answers = {
+        name: value.decode("utf-8", "replace") for name, value in select_answers(result).items()
+    }
     if "" in states:
         answers = {**first.answers, **answers}
         return replace(first, state=states[""], answers=answers, is_llb=False)
-    platforms = _named_platforms(result)
+    platforms = _parse_platforms(result)
     places = list(platforms)  # in the frontend's order: that of the references is anybody's guess
     keys = sorted(
         states, key=lambda key: (places.index(key) if key in places else len(places), key)
@@ -73,11 +79,11 @@ def join_results(
     )
 
 
-def _configured(one: FrontendResult, config: bytes | None, configure: Configure) -> State:
+def _configure_state(one: FrontendResult, config: bytes | None, configure: Configure) -> ImageState:
     return configure(one.state, config) if one.is_llb and config else one.state
 
 
-def _named_platforms(result: Result) -> dict[str, Platform]:
+def _parse_platforms(result: Result) -> dict[str, Platform]:
     text = result.metadata.get(_PLATFORMS, b"")
     try:
         listed = msgspec.json.decode(text, type=_Platforms).Platforms if text else []

@@ -10,14 +10,14 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, ParamSpec, Self, TypeVar
 
-from sampan.builder.trees import Tree
-from sampan.engine.builds.buildkit.attesting import Facts
+from sampan.builder.trees import FileTree
+from sampan.engine.builds.buildkit.attesting import BuildFacts
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
 from sampan.engine.builds.buildkit.left_steps import LeftSteps
-from sampan.engine.builds.buildkit.made_container import Slot
-from sampan.engine.builds.buildkit.options import LIMITS, host_settings
+from sampan.engine.builds.buildkit.made_container import ContainerSlot
+from sampan.engine.builds.buildkit.options import LIMITS, parse_host_settings
 from sampan.engine.builds.buildkit.status_log import StatusLog
-from sampan.engine.builds.buildkit.uploads import Uploads
+from sampan.engine.builds.buildkit.uploads import SessionUploads
 from sampan.engine.builds.buildkit.vertices import Vertices
 from sampan.engine.builds.caches import CacheOption
 from sampan.errors import InvalidArgument, NotFound
@@ -41,26 +41,26 @@ class NoBuild(NotFound):
 
 
 class RunningBuild:
-    """One client's build. `returned` is what the client wants exported, None for nothing."""
+    """One client's build. `returned` is the result to export, None for nothing."""
 
     def __init__(self, request: SolveRequest) -> None:
         self.session = request.Session
         self.entitlements = frozenset(request.Entitlements)
         self.policy = request.SourcePolicySession
-        self.name = _name_of(request)
+        self.name = _find_name(request)
         caches = request.Cache or CacheOptions()
         self.imports = tuple(CacheOption(one.Type, one.Attrs) for one in caches.Imports)
         self.exports = tuple(CacheOption(one.Type, one.Attrs) for one in caches.Exports)
         self.log = StatusLog()
         self.vertices = Vertices(self.log, request.Ref)
-        self.uploads: Uploads | None = None
+        self.uploads: SessionUploads | None = None
         self.inputs: Mapping[str, Definition] = request.FrontendInputs
         self.is_frontend = False  # in a container
         self.space = ""  # a cache of its own, which a frontend can't leave
         self.results: dict[str, FrontendResult] = {}
         self.sources: dict[str, Definition] = {}  # that were only fetched
-        self.trees: dict[str, Tree] = {}  # what the client looks into
-        self.containers: dict[str, Slot] = {}
+        self.trees: dict[str, FileTree] = {}  # what the client looks into
+        self.containers: dict[str, ContainerSlot] = {}
         self.left: LeftSteps | None = None  # for containers; None: nobody can ask for it
         self.failures: dict[str, Status] = {}  # in the place of results
         self.stack = AsyncExitStack()  # what they hold
@@ -71,10 +71,10 @@ class RunningBuild:
         self.ended = False
         self.attributes: dict[str, str] = {}  # of the frontend that ran last
         self.limits: dict[str, str] = {}  # the client's, which a frontend can't lift
-        self.facts: Facts | None = None  # of what is exported
+        self.facts: BuildFacts | None = None  # of what is exported
 
     def for_frontend(self, inputs: Mapping[str, Definition]) -> Self:
-        """One below this, with the results of others as `inputs`."""
+        """Return the build of a frontend in a container, within this build's rights and limits."""
         own = type(self)(SolveRequest(Session=self.session, SourcePolicySession=self.policy))
         own.entitlements, own.name, own.imports = self.entitlements, self.name, self.imports
         own.log, own.vertices = self.log, self.vertices
@@ -84,6 +84,7 @@ class RunningBuild:
         return own
 
     def call(self, inputs: Mapping[str, Definition]) -> BuildCall:
+        """Return the parts of the build that a frontend needs, with these inputs."""
         return BuildCall(
             session=self.session,
             vertices=self.vertices,
@@ -96,7 +97,7 @@ class RunningBuild:
             uploads=self.uploads,
             keep=self.left.keep if self.left is not None else None,
             space=self.space,
-            host=host_settings(self.limits),
+            host=parse_host_settings(self.limits),
         )
 
     def check_result(self, identifier: str) -> None:
@@ -110,7 +111,9 @@ class RunningBuild:
         *args: Arguments.args,
         **kwargs: Arguments.kwargs,
     ) -> Done:
-        """Raises CallFailed when the build has ended, or does."""
+        """Run `work` in a task that ends with the build. Raises CallFailed if the build ends
+        first.
+        """
         if self.ended:
             raise failure(Code.CANCELLED, "the build has ended")
         task = asyncio.ensure_future(work(*args, **kwargs))
@@ -127,6 +130,7 @@ class RunningBuild:
             raise
 
     async def end(self) -> None:
+        """Cancel the build's tasks, and release everything that it holds."""
         self.ended = True
         tasks = list(self.work)
         for task in tasks:
@@ -143,7 +147,7 @@ class RunningBuild:
 
 
 class RunningBuilds:
-    """In memory only: a build doesn't outlive the daemon."""
+    """The running builds and the latest ended ones, in memory."""
 
     def __init__(self) -> None:
         self._builds: OrderedDict[str, RunningBuild] = OrderedDict()
@@ -153,6 +157,7 @@ class RunningBuilds:
         return reference in self._builds
 
     async def begin(self, request: SolveRequest) -> RunningBuild:
+        """Register a new build. Raises InvalidArgument if its reference is empty or in use."""
         known = self._builds.get(request.Ref)
         if not request.Ref or (known is not None and not known.ended):
             raise InvalidArgument(f"build {request.Ref!r} exists already or has no name")
@@ -170,7 +175,7 @@ class RunningBuilds:
     async def below(
         self, build: RunningBuild, inputs: Mapping[str, Definition]
     ) -> AsyncIterator[tuple[str, RunningBuild]]:
-        """A frontend's own build and its reference, until the frontend has ended."""
+        """Register a build for a frontend within `build`; yield its reference and the build."""
         reference, own = f"frontend-{random_id()}", build.for_frontend(inputs)
         self._builds[reference] = own
         try:
@@ -180,7 +185,7 @@ class RunningBuilds:
             await own.end()
 
     async def get(self, reference: str) -> RunningBuild:
-        """Waits for it a moment: clients begin it and ask for it at once. Raises NoBuild."""
+        """Return a build; wait a moment for one that is just being begun. Raises NoBuild."""
         try:
             async with asyncio.timeout(WAIT_S), self._changed:
                 await self._changed.wait_for(lambda: reference in self._builds)
@@ -189,8 +194,8 @@ class RunningBuilds:
         return self._builds[reference]
 
 
-def _name_of(request: SolveRequest) -> str:
-    """What the image will be called first of all, without its tag; "" for none."""
+def _find_name(request: SolveRequest) -> str:
+    """Return the image's first name without its tag, or ""."""
     names = (one.Attrs.get("name", "").split(",")[0] for one in request.Exporters)
     text = next(filter(None, names), "")
     try:

@@ -1,4 +1,4 @@
-"""Handing a result to the build's client: its files one by one, or one archive.
+"""Sends a result to the build's client: its files one by one, or one archive.
 
 `send_files` speaks fsutil's protocol (rpc/filesync.py), `send_bytes` a stream of chunks, which
 `write_tar` makes of files. The client keeps a place for each exporter of its request, by number.
@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Hashable, Iterator
 
 import msgspec
 
-from sampan.builder.trees import PieceReader, Tree, walk
+from sampan.builder.trees import FileTree, PieceReader, walk
 from sampan.errors import Unsupported
 from sampan.lib.bridge import Writable
 from sampan.lib.fileentry import NANOS
@@ -30,7 +30,9 @@ class NoOutput(Unsupported):
 
 
 async def send_bytes(caller: Caller, number: int, chunks: AsyncIterator[bytes]) -> None:
-    """Raises CallFailed with the client's reason, SessionLost."""
+    """Send one stream to the client's exporter `number`. Raises CallFailed with the client's
+    reason, SessionLost.
+    """
     if not caller.supports(FILES_OUT):
         raise NoOutput
     async with caller.call(FILES_OUT, [(EXPORTER_HEADER, str(number))]) as exchange:
@@ -45,16 +47,16 @@ async def send_bytes(caller: Caller, number: int, chunks: AsyncIterator[bytes]) 
 async def send_files(
     caller: Caller,
     number: int,
-    tree: Tree,
+    tree: FileTree,
     workers: Workers,
     *,
     latest_ns: int | None = None,
     is_whole: bool = False,
 ) -> None:
-    """Younger files than `latest_ns` get that time. `is_whole`: the client may remove what isn't
-    among them.
+    """Send a tree to the client's exporter `number`; no file is younger than `latest_ns`.
 
-    Raises CallFailed, SessionLost, SenderFailed with the client's reason.
+    `is_whole`: the client may remove other files. Raises CallFailed, SessionLost, SenderFailed with
+    the client's reason.
     """
     if not caller.supports(FILES_OUT):
         raise NoOutput
@@ -65,7 +67,7 @@ async def send_files(
     def content(entry: Entry) -> Iterator[bytes]:
         return map(bytes, tree.data(entry))
 
-    entries = await workers.run(_entries, tree, latest_ns)
+    entries = await workers.run(_list_entries, tree, latest_ns)
     headers = [(EXPORTER_HEADER, str(number)), *([(WHOLE_HEADER, "1")] if is_whole else [])]
     async with caller.call(FILES_OUT, headers) as exchange:
         await Sender(exchange, entries, content, piece).run()
@@ -74,18 +76,18 @@ async def send_files(
             pass
 
 
-def write_tar(tree: Tree, latest_ns: int | None, out: Writable) -> None:
-    """All files of a tree; equal trees are equal bytes. Blocks."""
+def write_tar(tree: FileTree, latest_ns: int | None, out: Writable) -> None:
+    """Write a tree as a tar; equal trees give equal bytes. Blocks."""
     writer = TarWriter(out)
-    for entry in _entries(tree, latest_ns):
+    for entry in _list_entries(tree, latest_ns):
         in_seconds = entry.mtime_ns // NANOS * NANOS
         data = PieceReader(tree.data(entry)) if entry.kind is Kind.REGULAR else None
         writer.add(msgspec.structs.replace(entry, mtime_ns=in_seconds), data)
     writer.finish()
 
 
-def _entries(tree: Tree, latest_ns: int | None) -> list[Entry]:
-    """A file with several names is sent once."""
+def _list_entries(tree: FileTree, latest_ns: int | None) -> list[Entry]:
+    """Return the entries to send; further names of a file become hard links."""
     found = []
     firsts: dict[Hashable, str] = {}
     for entry in walk(tree, ""):

@@ -1,4 +1,4 @@
-"""The sessions of clients that build: what each client serves, and finding it by id.
+"""The sessions of building clients, by id.
 
 The client opens POST /session and becomes the gRPC server of that connection; a build names the
 session and the engine calls back. The two arrive on different connections, in any order, so that
@@ -24,7 +24,7 @@ class SessionTaken(InvalidArgument):
 
 
 class Sessions:
-    """In memory only: a restarted daemon has no connections."""
+    """The open sessions, in memory."""
 
     def __init__(self) -> None:
         self._callers: dict[str, Caller] = {}
@@ -32,14 +32,16 @@ class Sessions:
         self._changed = asyncio.Condition()
 
     def check_free(self, identifier: str) -> None:
-        """Raises InvalidArgument, SessionTaken."""
+        """Check that a new session can have this id. Raises InvalidArgument, SessionTaken."""
         if not identifier:
             raise InvalidArgument("a session needs an id")
         if identifier in self._callers:
             raise SessionTaken(identifier)
 
     async def add(self, identifier: str, caller: Caller, shared_key: str = "") -> None:
-        """`shared_key`: equal ones have the same directories, as the client says."""
+        """Register a session. Clients give equal `shared_key`s to sessions with the same
+        directories.
+        """
         self.check_free(identifier)
         async with self._changed:
             self._shared_keys[identifier] = shared_key
@@ -51,11 +53,11 @@ class Sessions:
         self._shared_keys.pop(identifier, None)
 
     def shared_key(self, identifier: str) -> str:
-        return self._shared_keys.get(_bare(identifier), "")
+        return self._shared_keys.get(_strip_prefix(identifier), "")
 
     async def get(self, identifier: str) -> Caller:
-        """Waits for a session that is about to come. Raises NoSession."""
-        identifier = _bare(identifier)
+        """Return a session; wait a moment for one that is about to come. Raises NoSession."""
+        identifier = _strip_prefix(identifier)
         try:
             async with asyncio.timeout(WAIT_S), self._changed:
                 await self._changed.wait_for(lambda: identifier in self._callers)
@@ -64,6 +66,6 @@ class Sessions:
         return self._callers[identifier]
 
 
-def _bare(identifier: str) -> str:
-    """A prefix tells equal sessions' uses apart."""
+def _strip_prefix(identifier: str) -> str:
+    """Remove the prefix by which clients tell the uses of one session apart."""
     return identifier.rpartition(":")[2]

@@ -1,4 +1,4 @@
-"""Builds in progress, by the reference that their client made up.
+"""Control.Solve and Control.Status: a build from its request to its export and its record.
 
 A client may name a frontend with its request, or drive the build itself:
 
@@ -19,12 +19,12 @@ from contextlib import suppress
 import msgspec
 
 from sampan.builder.entitlements import check_grants
-from sampan.engine.builds.buildkit.attesting import Facts, make_provenance
+from sampan.engine.builds.buildkit.attesting import BuildFacts, make_provenance
 from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.build_call import BuildResult, FrontendResult
-from sampan.engine.builds.buildkit.exporting import ResultExporter, exporters_of
-from sampan.engine.builds.buildkit.failures import build_failure
-from sampan.engine.builds.buildkit.history import BuildHistory, Ended
+from sampan.engine.builds.buildkit.exporting import ResultExporter, list_exporters
+from sampan.engine.builds.buildkit.failures import make_failure
+from sampan.engine.builds.buildkit.history import BuildHistory, EndedBuild
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.engine.builds.caches import check_targets
 from sampan.errors import NotFound, SampanError, Unsupported
@@ -40,14 +40,15 @@ from sampan.wire.buildkit.history import HistoryRecord
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Solves:
-    """In memory only: a build doesn't outlive the daemon."""
-
     bridge: Bridge
     exporter: ResultExporter
     history: BuildHistory
 
     async def solve(self, request: SolveRequest) -> Mapping[str, str]:
-        """Raises CallFailed with what the client or the frontend said, Unsupported."""
+        """Run a build, export its result, and record it in the history; return the response.
+
+        Raises CallFailed with the client's or the frontend's words, Unsupported.
+        """
         build = await self.bridge.begin(request)
         record = HistoryRecord(
             Ref=request.Ref,
@@ -82,19 +83,22 @@ class Solves:
         record: HistoryRecord,
         error: Status | None,
     ) -> None:
+        """End the build, and store its record unless it is internal."""
         await build.end()
         if not request.Internal:
             record.FrontendAttrs = record.FrontendAttrs or build.attributes
-            ended = Ended(
+            ended = EndedBuild(
                 record=record,
                 updates=build.log.kept,
                 error=error,
-                attestations=self._told(request.Ref, build.facts),
+                attestations=self._list_attestations(request.Ref, build.facts),
             )
             await shielded(lambda: self.history.end(ended), what="a build's record")
 
-    def _told(self, reference: str, facts: Facts | None) -> list[tuple[str, dict[str, str], bytes]]:
-        """How it was made: the history knows it of each build."""
+    def _list_attestations(
+        self, reference: str, facts: BuildFacts | None
+    ) -> list[tuple[str, dict[str, str], bytes]]:
+        """Return the provenance that the history keeps of each build."""
         if facts is None:
             return []
         kind, predicate = make_provenance(facts, reference=reference, digests={})
@@ -103,11 +107,11 @@ class Solves:
     async def _build_and_export(
         self, build: RunningBuild, request: SolveRequest
     ) -> Mapping[str, str]:
-        exporters = exporters_of(request)  # before anything is built for nothing
+        exporters = list_exporters(request)  # before anything is built for nothing
         try:
             check_grants(request.Entitlements, self.bridge.allowed)
         except SampanError as error:
-            raise build_failure(error) from error
+            raise make_failure(error) from error
         if request.SourcePolicy:
             raise Unsupported("source policies of rules are not supported: buildx has --policy")
         check_targets(build.exports)
@@ -144,7 +148,9 @@ class Solves:
         return {**answer, **answers}
 
     async def watch(self, reference: str) -> AsyncIterator[StatusResponse]:
-        """Of a build that runs, or of one in the history. Raises NoBuild."""
+        """Yield the progress of a running build, or the log of one in the history. Raises
+        NoBuild.
+        """
         if reference not in self.bridge.running:
             with suppress(NotFound):
                 for update in await self.history.updates(reference):

@@ -1,4 +1,4 @@
-"""What a build tells its watchers: a log in memory, read from its start by any number of them.
+"""A build's progress: a log in memory, which any number of watchers read from its start.
 
 The newest updates are kept, so that a client that asks for the status a little late misses
 nothing. While a watcher is far behind, `ready` holds programs up; without a watcher, or with one
@@ -30,7 +30,7 @@ class _Reader:
 
 
 class StatusLog:
-    """One build's; used on the event loop's thread."""
+    """The log of one build. Use it on the event loop only."""
 
     def __init__(self) -> None:
         self._updates: deque[tuple[StatusResponse, int]] = deque()  # with their sizes
@@ -65,7 +65,7 @@ class StatusLog:
             await reader.pace.wait_while(partial(self._is_behind, reader))
 
     async def watch(self) -> AsyncIterator[StatusResponse]:
-        """Everything that is kept, then what comes, until the end."""
+        """Yield all kept updates, then new ones, until the build ends."""
         reader = _Reader(self._first, self._written_bytes - self._kept_bytes)
         self._readers.add(reader)
         try:

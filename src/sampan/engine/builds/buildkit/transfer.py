@@ -11,7 +11,7 @@ from urllib.parse import quote_plus
 
 import msgspec
 
-from sampan.builder.arrivals import Arrivals
+from sampan.builder.arrivals import IncomingContext
 from sampan.builder.context import ContextTree
 from sampan.builder.context_copies import ContextCopy
 from sampan.errors import Unsupported
@@ -37,19 +37,19 @@ async def fetch(
     within: Sequence[str] = (),
     copy: ContextCopy | None = None,
 ) -> ContextTree:
-    """The files of the client's directory of that name. Of those that `copy` has, only names come.
+    """Fetch the client's directory of that name; contents that `copy` has aren't sent again.
 
-    Raises CallFailed, SenderFailed.
+    `only` are paths, `within` and `without` patterns. Raises CallFailed, SenderFailed.
     """
     if not caller.supports(FILES_IN):
         raise Unsupported("the client's session doesn't offer its files")
     headers = [
         (DIRECTORY_HEADER, directory),
-        *_headers(EXCLUDE_HEADER, without),
-        *_headers(FOLLOW_HEADER, only),
-        *_headers(INCLUDE_HEADER, within),
+        *_make_headers(EXCLUDE_HEADER, without),
+        *_make_headers(FOLLOW_HEADER, only),
+        *_make_headers(INCLUDE_HEADER, within),
     ]
-    arrivals = Arrivals(scratch, copy)
+    arrivals = IncomingContext(scratch, copy)
     try:
         async with caller.call(FILES_IN, headers) as exchange:
             await Receiver(exchange, arrivals, on_progress).run()
@@ -71,8 +71,8 @@ async def fetch(
         raise
 
 
-def _headers(name: str, values: Sequence[str]) -> Metadata:
-    """Values that aren't ASCII make all of them escaped."""
+def _make_headers(name: str, values: Sequence[str]) -> Metadata:
+    """Return a header for each value; all are escaped if one isn't ASCII."""
     if all(value.isascii() for value in values):
         return [(name, value) for value in values]
     return [(name, quote_plus(value)) for value in values] + [(f"{name}-encoded", "1")]

@@ -36,7 +36,7 @@ class PostedUploads:
         self._meetings: dict[str, _Meeting] = {}
 
     async def offer(self, identifier: str, body: AsyncIterator[bytes]) -> None:
-        """Until the build has read all of it, has ended, or never came."""
+        """Hand an upload to the build with that id; wait until it is read, or nobody comes."""
         meeting = self._meetings.setdefault(identifier, _Meeting())
         meeting.arrive(body)
         try:
@@ -76,9 +76,8 @@ class _Meeting:
         self.body.set_result(body)
 
 
-class Uploads:
-    """Of one build. Whoever needs one first takes it; it stays until the build ends, because a
-    frontend may want it again that the Dockerfile in it has named."""
+class SessionUploads:
+    """The uploads of one build. Each stays until the build ends: a frontend may need it again."""
 
     def __init__(
         self, get_caller: Callable[[], Awaitable[Caller]], make_folder: MakeFolder
@@ -89,7 +88,7 @@ class Uploads:
         self._lock = asyncio.Lock()
 
     async def take(self, url: str) -> Path:
-        """Raises as `take_upload`."""
+        """Return the path of an upload; fetch it the first time. Raises as `take_upload`."""
         async with self._lock:
             if url not in self._taken:
                 path = await self._make_folder() / "upload"
@@ -102,7 +101,7 @@ async def take_upload(caller: Caller, url: str, path: Path, _workers: object = N
     """Write the upload to `path`. Raises Unsupported, CallFailed, SessionLost."""
     if not caller.supports(UPLOAD):
         raise Unsupported("the client's session has no upload")
-    await _write(_pieces(caller, url), path)
+    await _write(_receive_pieces(caller, url), path)
 
 
 async def _write(pieces: AsyncIterator[bytes], path: Path) -> None:
@@ -114,7 +113,7 @@ async def _write(pieces: AsyncIterator[bytes], path: Path) -> None:
     await consumed(pieces, write)
 
 
-async def _pieces(caller: Caller, url: str) -> AsyncIterator[bytes]:
+async def _receive_pieces(caller: Caller, url: str) -> AsyncIterator[bytes]:
     async with caller.call(UPLOAD, [(UPLOAD_PATH_HEADER, urlsplit(url).path)]) as exchange:
         while (message := await exchange.receive()) is not None:
             yield decode(BytesMessage, message).data

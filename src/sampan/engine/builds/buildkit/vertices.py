@@ -13,8 +13,8 @@ from typing import Any, Self
 from sampan.builder import progress
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.progress import Changed, Reason
-from sampan.engine.builds.buildkit.failures import build_text
-from sampan.engine.builds.buildkit.linting import rule_url
+from sampan.engine.builds.buildkit.failures import word_failure
+from sampan.engine.builds.buildkit.linting import make_rule_url
 from sampan.engine.builds.buildkit.status_log import StatusLog
 from sampan.errors import SampanError
 from sampan.lib import gotime
@@ -31,12 +31,12 @@ TRANSFER_INTERVAL_NS = 100_000_000
 _STDOUT, _STDERR, _EXPLANATION = 1, 2, 3
 
 
-def _now() -> Timestamp:
+def _read_clock() -> Timestamp:
     return timestamp(gotime.now_ns())
 
 
 class VertexProgress:
-    """One vertex that has begun. `done` or `fail` ends it; more of that is ignored."""
+    """One vertex that has begun. `done`, `fail` or leaving its context ends it, once."""
 
     def __init__(self, log: StatusLog, digest: str, name: str, inputs: list[str]) -> None:
         self.digest = digest
@@ -44,18 +44,18 @@ class VertexProgress:
         self._log = log
         self._name = name
         self._inputs = inputs
-        self._started = _now()
+        self._started = _read_clock()
         self._ended = False
         self._begun: dict[str, Timestamp] = {}
         self._told_ns = 0
-        self._tell()
+        self._publish()
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         if isinstance(error, SampanError):
-            self.fail(build_text(error))
+            self.fail(word_failure(error))
         elif error is not None:
             self.fail(str(error) or "context canceled")
         self.done()
@@ -68,16 +68,20 @@ class VertexProgress:
 
     def output(self, data: bytes, *, is_stderr: bool = False) -> None:
         stream = _STDERR if is_stderr else _STDOUT
-        self._log.add(StatusResponse(logs=[VertexLog(self.digest, _now(), stream, data)]))
+        self._log.add(StatusResponse(logs=[VertexLog(self.digest, _read_clock(), stream, data)]))
 
     def explain(self, line: bytes) -> None:
-        """Why the step isn't cached; clients show it like a program's output."""
-        self._log.add(StatusResponse(logs=[VertexLog(self.digest, _now(), _EXPLANATION, line)]))
+        """Log the reason why the step isn't cached; clients show it like output."""
+        self._log.add(
+            StatusResponse(logs=[VertexLog(self.digest, _read_clock(), _EXPLANATION, line)])
+        )
 
     def status(
         self, label: str, *, current: int = 0, total: int = 0, done: bool = False, name: str = ""
     ) -> None:
-        """One line below the vertex's own. In between, told ten times a second at most."""
+        """Update a line below the vertex; changes in between are sent ten times a second at
+        most.
+        """
         now_ns = gotime.now_ns()
         begun = self._begun.get(label)
         if begun is not None and not done and now_ns - self._told_ns < TRANSFER_INTERVAL_NS:
@@ -101,9 +105,9 @@ class VertexProgress:
     def _end(self, error: str) -> None:
         if not self._ended:
             self._ended = True
-            self._tell(completed=_now(), error=error)
+            self._publish(completed=_read_clock(), error=error)
 
-    def _tell(self, completed: Timestamp | None = None, error: str = "") -> None:
+    def _publish(self, completed: Timestamp | None = None, error: str = "") -> None:
         record = VertexRecord(
             digest=self.digest,
             inputs=self._inputs,
@@ -124,7 +128,7 @@ class Vertices:
         self._log = log
         self._reference = reference
         self._count = 0
-        self._own = Steps(self)
+        self._own = StageVertices(self)
         self._all = [self._own]
         self.last = ""  # the digest of the vertex that began last
         self.where: SourceRange | None = None  # the instruction that is being done, or failed
@@ -133,6 +137,7 @@ class Vertices:
         self.platform = ""  # that is being built, if there are several
 
     def begin(self, name: str, inputs: list[str] | None = None, digest: str = "") -> VertexProgress:
+        """Show a new vertex, and return it."""
         self._count += 1
         unique = f"{self._reference}\0{self._count}\0{name}".encode()
         digest = digest or f"sha256:{hashlib.sha256(unique).hexdigest()}"
@@ -143,7 +148,7 @@ class Vertices:
         self._own(event)
 
     def stage(self, index: int) -> "Steps":
-        steps = Steps(self)
+        steps = StageVertices(self)
         self._all.append(steps)
         return steps
 
@@ -151,17 +156,17 @@ class Vertices:
         await self._log.ready()
 
     def fail(self, message: str) -> None:
-        """The build has failed, with these words for the step that it is about."""
+        """End the running steps of a failed build with this message."""
         for steps in self._all:
             steps.fail(message)
 
     def lint(self, found: progress.LintFound) -> None:
         line = found.where.first_line
         text = f"{found.rule}: {found.message}" + (f" (line {line})" if line else "")
-        self.warn(text, where=found.where, detail=found.detail, url=rule_url(found.rule))
+        self.warn(text, where=found.where, detail=found.detail, url=make_rule_url(found.rule))
 
     def add_warning(self, warning: VertexWarning) -> None:
-        """A frontend's own."""
+        """Pass a frontend's warning on as it is."""
         self._log.add(StatusResponse(warnings=[warning]))
 
     def warn(
@@ -187,7 +192,7 @@ class Vertices:
         self._log.add(StatusResponse(warnings=[warning]))
 
 
-class Steps:
+class StageVertices:
     """The steps of one stage, one after the other. See progress.Emit."""
 
     def __init__(self, owner: Vertices) -> None:
@@ -201,7 +206,7 @@ class Steps:
         match event:
             case progress.StepStarted():
                 self._start(event)
-            case progress.Notice(is_warning=True):
+            case progress.UserNotice(is_warning=True):
                 self._owner.warn(event.text)
             case progress.LintFound():
                 self._owner.lint(event)
@@ -210,7 +215,7 @@ class Steps:
             case progress.StepFailed():
                 self._note_failure(event)
             case _ if self._step is not None:
-                self._within(self._step, event)
+                self._show_event(self._step, event)
 
     async def ready(self) -> None:
         await self._owner.ready()
@@ -239,29 +244,29 @@ class Steps:
             self._step = None
 
     def _note_failure(self, event: progress.StepFailed) -> None:
-        """The vertex ends with the build, whose words for the failure are BuildKit's."""
+        """Note the failed line. The vertex ends later, with the build's message."""
         if event.cancelled:
             self._cancelled = True
         elif not self._owner.failed:
             self._owner.failed = True
             self._owner.where = self._where
 
-    def _within(self, step: VertexProgress, event: progress.Event) -> None:
+    def _show_event(self, step: VertexProgress, event: progress.Event) -> None:
         match event:
             case progress.CacheUsed():
                 step.cached = True
             case progress.CacheMissed() if self._owner.explain:
-                step.explain(f"not cached: {explanation(event.reasons)}\n".encode())
-            case progress.Output():
+                step.explain(f"not cached: {explain_miss(event.reasons)}\n".encode())
+            case progress.ProgramOutput():
                 step.output(event.data, is_stderr=event.is_stderr)
-            case progress.Notice():
+            case progress.UserNotice():
                 step.output(event.text.encode())
             case progress.Pulling():
-                _pulling(step, event.message)
+                _show_pull(step, event.message)
 
 
-def _pulling(step: VertexProgress, message: Mapping[str, Any]) -> None:
-    """A progress object of a pull: {"id": layer, "status": ..., "progressDetail": {...}}."""
+def _show_pull(step: VertexProgress, message: Mapping[str, Any]) -> None:
+    """Show a progress object of a pull as a layer's status line."""
     layer, status = str(message.get("id", "")), str(message.get("status", ""))
     if not layer or not status:
         return
@@ -290,23 +295,24 @@ _NAMED = {
 }
 
 
-def explanation(reasons: Sequence[Reason]) -> str:
-    told = [_told(reason) for reason in reasons[:SHOWN]]
+def explain_miss(reasons: Sequence[Reason]) -> str:
+    """Return the reasons for a cache miss as one line: "file app/x.py changed, ..."."""
+    told = [_word_reason(reason) for reason in reasons[:SHOWN]]
     rest = len(reasons) - SHOWN
     if rest > 0:
         told.append(f"and {rest} more")
     return ", ".join(told)
 
 
-def _told(reason: Reason) -> str:
+def _word_reason(reason: Reason) -> str:
     form = _NAMED.get(reason.changed)
     text = form.format(name=reason.name) if form and reason.name else str(reason.changed.value)
     if reason.before or reason.after:
-        return f"{text} ({_short(reason.before)} -> {_short(reason.after)})"
+        return f"{text} ({_shorten(reason.before)} -> {_shorten(reason.after)})"
     return text
 
 
-def _short(value: str) -> str:
+def _shorten(value: str) -> str:
     if value.startswith("sha256:"):
         return value[: len("sha256:") + 12]
     return value or "unset"

@@ -1,4 +1,4 @@
-"""What clients and frontends are told of this engine as a builder, before they build."""
+"""The description of this engine as a builder, for clients and frontends."""
 
 from collections.abc import Callable
 
@@ -75,6 +75,7 @@ class WorkerFacts:
     host_gateways: Callable[[], tuple[str, ...]]
 
     def record(self) -> WorkerRecord:
+        """Return the worker's record: its platform, labels and version."""
         host = host_platform()
         platform = PlatformMessage(host.architecture, host.os, host.variant)
         labels = {_SNAPSHOTTER_LABEL: "overlayfs"}

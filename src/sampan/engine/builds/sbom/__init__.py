@@ -1,1 +1,1 @@
-"""Lists of the packages in an image: which there are, and as an SPDX document."""
+"""Lists the packages in an image, and writes them as an SPDX document."""

@@ -2,15 +2,15 @@
 
 import hashlib
 
-from sampan.engine.builds.sbom.scan import Found
+from sampan.engine.builds.sbom.scan import ScannedPackages
 from sampan.lib import gotime
 
 _NONE = "NOASSERTION"
 _ROOT = "SPDXRef-DocumentRoot"
 
 
-def make_document(name: str, found: Found) -> dict[str, object]:
-    """`name` is the image's id."""
+def make_document(name: str, found: ScannedPackages) -> dict[str, object]:
+    """Return the SPDX document of the image whose id is `name`."""
     packages: list[dict[str, object]] = [
         {
             "SPDXID": _ROOT,
@@ -20,7 +20,7 @@ def make_document(name: str, found: Found) -> dict[str, object]:
             "primaryPackagePurpose": "CONTAINER",
         }
     ]
-    relations = [_relation("SPDXRef-DOCUMENT", "DESCRIBES", _ROOT)]
+    relations = [_relate("SPDXRef-DOCUMENT", "DESCRIBES", _ROOT)]
     for package in found.packages:
         purl = package.purl(found.distribution, found.release)
         place = hashlib.sha256(f"{purl}\0{package.source}".encode()).hexdigest()[:16]
@@ -45,7 +45,7 @@ def make_document(name: str, found: Found) -> dict[str, object]:
                 ],
             }
         )
-        relations.append(_relation(_ROOT, "CONTAINS", identifier))
+        relations.append(_relate(_ROOT, "CONTAINS", identifier))
     return {
         "spdxVersion": "SPDX-2.3",
         "dataLicense": "CC0-1.0",
@@ -61,5 +61,5 @@ def make_document(name: str, found: Found) -> dict[str, object]:
     }
 
 
-def _relation(one: str, kind: str, other: str) -> dict[str, str]:
+def _relate(one: str, kind: str, other: str) -> dict[str, str]:
     return {"spdxElementId": one, "relationshipType": kind, "relatedSpdxElement": other}

@@ -24,7 +24,7 @@ _EXECUTABLE = 0o111
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ScannedPackages:
     """`distribution` and `release` are ID and VERSION_ID in os-release, `title` is for people."""
 
     distribution: str
@@ -33,19 +33,20 @@ class Found:
     packages: tuple[Package, ...]
 
 
-async def read_packages(tree: DirectoryTree, workers: Workers) -> Found:
+async def read_packages(tree: DirectoryTree, workers: Workers) -> ScannedPackages:
     """Scan a stranger's file system in a process with limits. Raises NotRead."""
     answer = await run_reader(__name__, str(tree.root), workers=workers)
-    return msgspec.json.decode(answer, type=Found)
+    return msgspec.json.decode(answer, type=ScannedPackages)
 
 
-def scan(tree: DirectoryTree) -> Found:
+def scan(tree: DirectoryTree) -> ScannedPackages:
+    """Return the distribution and all packages of a file system. Blocks."""
     packages = set()
     for entry in walk(tree, ""):
         if entry.kind is Kind.REGULAR:
-            packages |= set(_packages(tree, entry))
-    release = _release(tree)
-    return Found(
+            packages |= set(_read_file(tree, entry))
+    release = _find_release(tree)
+    return ScannedPackages(
         release.get("ID", ""),
         release.get("VERSION_ID", ""),
         release.get("PRETTY_NAME", ""),
@@ -53,7 +54,7 @@ def scan(tree: DirectoryTree) -> Found:
     )
 
 
-def _packages(tree: DirectoryTree, entry: Entry) -> Iterator[Package]:
+def _read_file(tree: DirectoryTree, entry: Entry) -> Iterator[Package]:
     read = find_reader(entry.name)
     if read is not None:
         if entry.size_bytes <= LIMIT_BYTES:
@@ -65,7 +66,7 @@ def _packages(tree: DirectoryTree, entry: Entry) -> Iterator[Package]:
             yield from read_go(chain([first], map(bytes, blocks)), entry.name)
 
 
-def _release(tree: DirectoryTree) -> dict[str, str]:
+def _find_release(tree: DirectoryTree) -> dict[str, str]:
     found = resolve(tree, "etc/os-release")
     if found is None or found.entry.kind is not Kind.REGULAR:
         return {}

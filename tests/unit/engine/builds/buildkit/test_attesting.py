@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.engine.builds.buildkit.attesting import Facts, make_provenance, parse_attested
+from sampan.engine.builds.buildkit.attesting import BuildFacts, make_provenance, parse_attested
 from sampan.errors import InvalidArgument
 from sampan.oci.platform import parse_platform
 
@@ -13,7 +13,7 @@ HEX = "a" * 64
 
 
 def provenance(**facts):
-    found = Facts(filename="Dockerfile", text="", begun_ns=1, **facts)
+    found = BuildFacts(filename="Dockerfile", text="", begun_ns=1, **facts)
     return make_provenance(found, reference="r", digests={})[1]["buildDefinition"]
 
 
@@ -30,7 +30,7 @@ def test_a_base_may_be_named_by_its_whole_id():
 def test_each_platform_has_bases_of_its_own():
     amd, arm = parse_platform("linux/amd64"), parse_platform("linux/arm64")
     own = {amd: {"base": "for amd64"}, arm: {"base": "for arm64"}}
-    facts = Facts(filename="", text="", begun_ns=1, bases=own[arm], own_bases=own)
+    facts = BuildFacts(filename="", text="", begun_ns=1, bases=own[arm], own_bases=own)
     assert facts.of_platform(amd).bases == {"base": "for amd64"}
     assert facts.of_platform(parse_platform("linux/386")).bases == {"base": "for arm64"}
 
@@ -43,7 +43,7 @@ def test_a_password_in_the_address_of_the_context_is_not_told():
 def test_an_older_version_has_the_same_facts_in_its_own_form():
     text = "mode=max,version=v0.2,filename=own.json,builder-id=https://b,reproducible=true"
     attested = parse_attested({"provenance": text})
-    facts = Facts(attested=attested, bases={}, filename="D", text="FROM x", begun_ns=1)
+    facts = BuildFacts(attested=attested, bases={}, filename="D", text="FROM x", begun_ns=1)
     kind, told = make_provenance(facts, reference="r", digests={})
     assert (kind, attested.filename) == ("https://slsa.dev/provenance/v0.2", "own.json")
     assert (told["builder"], told["materials"]) == ({"id": "https://b"}, [])

@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.builder.dockerfile.stages import parse_dockerfile
-from sampan.engine.builds.buildkit.context import ignore_patterns, named_paths
+from sampan.engine.builds.buildkit.context import list_ignore_patterns, list_named_paths
 
 
 @pytest.mark.parametrize(
@@ -21,7 +21,7 @@ from sampan.engine.builds.buildkit.context import ignore_patterns, named_paths
     ],
 )
 def test_named_paths(lines, paths):
-    assert named_paths(parse_dockerfile(f"FROM x\n{lines}\n")) == paths
+    assert list_named_paths(parse_dockerfile(f"FROM x\n{lines}\n")) == paths
 
 
 @pytest.mark.parametrize(
@@ -35,8 +35,8 @@ def test_named_paths(lines, paths):
     ],
 )
 def test_named_paths_of_another_context(lines, paths):
-    assert named_paths(parse_dockerfile(f"FROM x\n{lines}\n"), "n") == paths
+    assert list_named_paths(parse_dockerfile(f"FROM x\n{lines}\n"), "n") == paths
 
 
 def test_comments_and_blank_lines_are_no_patterns():
-    assert ignore_patterns("\ufeff# c\n\n  a \n!b\n") == ["a", "!b"]
+    assert list_ignore_patterns("\ufeff# c\n\n  a \n!b\n") == ["a", "!b"]

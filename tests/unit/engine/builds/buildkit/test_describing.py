@@ -5,7 +5,7 @@ import json
 import pytest
 
 from sampan.builder.dockerfile.stages import TargetNotFound, parse_dockerfile
-from sampan.engine.builds.buildkit.describing import outline_metadata, targets_metadata
+from sampan.engine.builds.buildkit.describing import describe_outline, describe_targets
 
 TEXT = """\
 # VERSION of the base
@@ -30,12 +30,12 @@ LINE = {"line": 6, "character": 0}
 
 
 def outlined(target="", **given):
-    found = outline_metadata(parse_dockerfile(TEXT), TEXT, given, target)
+    found = describe_outline(parse_dockerfile(TEXT), TEXT, given, target)
     return json.loads(found["result.json"]), found["result.txt"].decode()
 
 
 def test_targets():
-    found = targets_metadata(parse_dockerfile(TEXT), TEXT)
+    found = describe_targets(parse_dockerfile(TEXT), TEXT)
     targets = json.loads(found["result.json"])["targets"]
     assert targets[0] == {
         "name": "base",

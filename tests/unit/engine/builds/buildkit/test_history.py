@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.engine.builds.buildkit import history as module
-from sampan.engine.builds.buildkit.history import BuildHistory, Ended, NoRecord
+from sampan.engine.builds.buildkit.history import BuildHistory, EndedBuild, NoRecord
 from sampan.lib.workers import Workers
 from sampan.wire.buildkit.common import Code, Status, Timestamp
 from sampan.wire.buildkit.control import StatusResponse, VertexLog, VertexRecord
@@ -26,7 +26,7 @@ def history(tmp_path):
 async def build(history, reference, **how):
     record = HistoryRecord(Ref=reference, FrontendAttrs={"filename": "x"})
     history.begin(record)
-    await history.end(Ended(record=record, updates=UPDATES, **how))
+    await history.end(EndedBuild(record=record, updates=UPDATES, **how))
 
 
 async def listed(history, **how):
@@ -73,6 +73,6 @@ async def test_old_records_go_unless_they_are_pinned(history, monkeypatch):
 async def test_a_password_in_the_address_of_a_context_is_not_kept(history):
     record = HistoryRecord(Ref="a", FrontendAttrs={"context": "https://ann:pw@host/x.git"})
     history.begin(record)
-    await history.end(Ended(record=record, updates=[]))
+    await history.end(EndedBuild(record=record, updates=[]))
     [event] = [one async for one in history.listen()]
     assert event.record.FrontendAttrs == {"context": "https://xxxxx:xxxxx@host/x.git"}

@@ -9,7 +9,11 @@ import pytest
 from sampan.engine.builds.buildkit import image_frontends
 from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.bridge_methods import SERVICE, make_methods
-from sampan.engine.builds.buildkit.image_frontends import NoFrontend, Talking, is_built_in
+from sampan.engine.builds.buildkit.image_frontends import (
+    FrontendConnection,
+    NoFrontend,
+    is_built_in,
+)
 from sampan.engine.builds.buildkit.worker import WorkerFacts
 from sampan.rpc.calls import ask
 from sampan.rpc.connection import GrpcConnection
@@ -25,7 +29,7 @@ async def _run(frontend, *, code=0):
     bridge = Bridge(jobs=None, posted=None, worker=None, make_methods=None)
     build = await bridge.begin(SolveRequest(Ref="frontend-1"))
     methods = make_methods(bridge, WorkerFacts(lambda: ""), "frontend-1")
-    talking = Talking("my/frontend", methods, build.returned)
+    talking = FrontendConnection("my/frontend", methods, build.returned)
 
     async def program():
         ours, theirs = socket.socketpair()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.engine.builds.buildkit.naming import Naming, plan_naming
+from sampan.engine.builds.buildkit.naming import ImageNaming, plan_naming
 from sampan.errors import InvalidArgument
 from sampan.oci.reference import parse_reference
 from sampan.wire.buildkit.control import Exporter
@@ -13,22 +13,22 @@ LATEST, BARE = parse_reference("a/b:latest"), parse_reference("a/b")
 @pytest.mark.parametrize(
     ("attributes", "naming"),
     [
-        ({"name": "a/b"}, Naming((LATEST,))),
-        ({"name": "a/b", "push": "true"}, Naming((LATEST,), (), (LATEST,))),
-        ({"name": "a/b", "push": "", "store": "false"}, Naming((), (), (LATEST,))),
-        ({"name": "a/b", "push": "1", "push-by-digest": "1"}, Naming((), (), (BARE,))),
-        ({"name": "a/b", "push-by-digest": "true"}, Naming((LATEST,))),
+        ({"name": "a/b"}, ImageNaming((LATEST,))),
+        ({"name": "a/b", "push": "true"}, ImageNaming((LATEST,), (), (LATEST,))),
+        ({"name": "a/b", "push": "", "store": "false"}, ImageNaming((), (), (LATEST,))),
+        ({"name": "a/b", "push": "1", "push-by-digest": "1"}, ImageNaming((), (), (BARE,))),
+        ({"name": "a/b", "push-by-digest": "true"}, ImageNaming((LATEST,))),
         (
             {"name": "a/b:2", "name-canonical": ""},
-            Naming((parse_reference("a/b:2"),), (BARE.name,)),
+            ImageNaming((parse_reference("a/b:2"),), (BARE.name,)),
         ),
-        ({"dangling-name-prefix": "a/b"}, Naming((), (BARE.name,))),
+        ({"dangling-name-prefix": "a/b"}, ImageNaming((), (BARE.name,))),
         ({"name": "x", "dangling-name-prefix": "a/b", "danging-name-empty-only": "true"}, None),
-        ({"name-canonical": "true", "name": "a/b", "store": "false"}, Naming()),
+        ({"name-canonical": "true", "name": "a/b", "store": "false"}, ImageNaming()),
     ],
 )
 def test_names(attributes, naming):
-    expected = Naming((parse_reference("x:latest"),)) if naming is None else naming
+    expected = ImageNaming((parse_reference("x:latest"),)) if naming is None else naming
     assert plan_naming(Exporter("image", attributes)) == expected
 
 

@@ -7,15 +7,15 @@ import pytest
 from sampan.builder.build_spec import BuildSpec
 from sampan.builder.dockerfile.stages import parse_dockerfile
 from sampan.builder.named import NamedImage
-from sampan.builder.results import State
+from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.annotations import (
     INDEX,
     MANIFEST,
     MANIFEST_ENTRY,
-    annotations_for,
+    select_annotations,
 )
 from sampan.engine.builds.buildkit.options import parse_options
-from sampan.engine.builds.buildkit.platforms import find_state, result_of, specs_of
+from sampan.engine.builds.buildkit.platforms import find_state, make_result, split_by_platform
 from sampan.oci.platform import host_platform, parse_platform
 from sampan.wire.buildkit.control import Exporter
 from sampan.wire.containers import HostSettings
@@ -45,13 +45,13 @@ def test_a_name_may_mean_something_else_for_one_platform(tmp_path):
         host=HostSettings(),
         named={"base": NamedImage("x"), "base::linux/arm64": NamedImage("y")},
     )
-    parts = [part for part, _ in specs_of(spec, (AMD, ARM), tmp_path)]
+    parts = [part for part, _ in split_by_platform(spec, (AMD, ARM), tmp_path)]
     assert [part.platform for part in parts] == [AMD, ARM]
     assert [part.named for part in parts] == [{"base": NamedImage("x")}, {"base": NamedImage("y")}]
 
 
 def test_the_client_gets_a_reference_for_each_platform():
-    result = result_of({AMD: State(), ARM: State()}, "r")
+    result = make_result({AMD: ImageState(), ARM: ImageState()}, "r")
     assert {key: ref.id for key, ref in result.refs.refs.items()} == {
         "linux/amd64": "r-linux/amd64",
         "linux/arm64": "r-linux/arm64",
@@ -64,7 +64,7 @@ def test_the_client_gets_a_reference_for_each_platform():
 
 
 def test_a_reference_leads_to_the_files_of_its_platform():
-    amd, arm = State(), State()
+    amd, arm = ImageState(), ImageState()
     assert find_state({AMD: amd, ARM: arm}, "r-linux/arm64", amd) is arm
     assert find_state({}, "r", amd) is amd
 
@@ -78,8 +78,8 @@ def test_annotations_are_for_the_index_for_all_images_or_for_one():
         "name": "x",
     }
     exporter = Exporter("image", attributes)
-    assert annotations_for(exporter, INDEX) == {"a": "1"}
-    assert annotations_for(exporter, MANIFEST, AMD) == {"b": "2"}
-    assert annotations_for(exporter, MANIFEST, ARM) == {"b": "2", "c": "3"}
-    assert annotations_for(exporter, MANIFEST_ENTRY, ARM) == {"d": "4"}
-    assert annotations_for(exporter, MANIFEST_ENTRY, AMD) == {}
+    assert select_annotations(exporter, INDEX) == {"a": "1"}
+    assert select_annotations(exporter, MANIFEST, AMD) == {"b": "2"}
+    assert select_annotations(exporter, MANIFEST, ARM) == {"b": "2", "c": "3"}
+    assert select_annotations(exporter, MANIFEST_ENTRY, ARM) == {"d": "4"}
+    assert select_annotations(exporter, MANIFEST_ENTRY, AMD) == {}

@@ -3,9 +3,9 @@
 import msgspec
 import pytest
 
-from sampan.builder.results import State
+from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import FrontendResult
-from sampan.engine.builds.buildkit.returned import CONFIG, join_results, references_of
+from sampan.engine.builds.buildkit.returned import CONFIG, join_results, list_references
 from sampan.oci.platform import Platform
 from sampan.wire.buildkit.gateway import OldRefMap, Ref, RefMap, Result
 
@@ -24,11 +24,11 @@ def configure(state, config):
     ],
 )
 def test_references_in_all_their_forms(result, expected):
-    assert references_of(result) == expected
+    assert list_references(result) == expected
 
 
 def test_a_lone_result_gets_its_configuration_and_answers():
-    state = State()
+    state = ImageState()
     result = Result(metadata={CONFIG: b"{}", "frontend.note": b"hello"})
     joined = join_results({"": FrontendResult(state, is_llb=True)}, result, configure)
     assert joined.state == (state, b"{}")
@@ -43,11 +43,11 @@ def test_results_by_platform_become_an_index():
     results = {"linux/amd64": FrontendResult(is_llb=True), "mine": FrontendResult(is_llb=True)}
     joined = join_results(results, Result(metadata=metadata), configure)
     assert list(joined.platforms.items()) == [
-        (arm, (State(), b"{}")),
-        (Platform(os="linux", architecture="amd64"), State()),
+        (arm, (ImageState(), b"{}")),
+        (Platform(os="linux", architecture="amd64"), ImageState()),
     ]
 
 
 def test_the_built_in_frontends_result_stays_whole():
-    built = FrontendResult(platforms={Platform(os="linux", architecture="amd64"): State()})
+    built = FrontendResult(platforms={Platform(os="linux", architecture="amd64"): ImageState()})
     assert join_results({"linux/amd64": built}, Result(), configure) is built

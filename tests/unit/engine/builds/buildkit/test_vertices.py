@@ -42,7 +42,7 @@ def test_steps_begin_log_and_end():
         progress.CacheUsed(),
         progress.StepResult("sha256:2"),
         progress.StepStarted(3, 3, "RUN y", "[2/2]"),
-        progress.Output(b"out\n"),
+        progress.ProgramOutput(b"out\n"),
         progress.StepResult("sha256:3"),
     ) == [
         ("[1/2] FROM x", False, False, ""),
@@ -71,7 +71,7 @@ def test_cached_and_failed_steps():
 def test_pulls_and_warnings():
     layer = {"id": "abc", "status": "Downloading", "progressDetail": {"current": 5, "total": 9}}
     assert told(
-        progress.Notice("careful", is_warning=True),
+        progress.UserNotice("careful", is_warning=True),
         progress.StepStarted(1, 1, "FROM x", "[1/1]"),
         progress.Pulling(layer),
         progress.Pulling({"id": "abc", "status": "Pull complete"}),
