@@ -4,8 +4,8 @@
     COPY f /            [source] <- [copy] -> [context]
     COPY --from=0 a b   [copy] -> [the last vertex of stage 0]
 
-An `Operation` is opaque: it says under which key its result may be found again, and it makes the result.
-The first input of a vertex is the state that it continues; the others are what it reads.
+An `Operation` is opaque: it says under which key its result may be found again, and it makes the
+result. The first input of a vertex is the state that it continues; the others are what it reads.
 """
 
 from collections.abc import Sequence

@@ -5,7 +5,7 @@ import pytest
 from coroutines import pytest_pyfunc_call  # noqa: F401 - a hook
 from sampan.builder.cache import BuildCache
 from sampan.lib.workers import Workers
-from sampan.store.content_local import LocalContentStore
+from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.store.metadata import Database, Documents
 
@@ -19,7 +19,7 @@ def database(tmp_path):
 
 @pytest.fixture
 def images(tmp_path, database):
-    return ImageStore(database, LocalContentStore(tmp_path / "content"))
+    return ImageStore(database, ContentStore(tmp_path / "content"))
 
 
 @pytest.fixture

@@ -3,9 +3,9 @@
     lint(file, given, excluded=...) -> Linted(warnings, error)
 
 The rules here need the text only. Two need what a build knows and are written where it is known,
-with `make_warning` below: InvalidBaseImagePlatform, and UndefinedVar (the variables of the base image),
-which `undefined.py` finds for files that are only checked.
-The `check` directive, or the build argument of the same meaning, chooses:
+with `make_warning` below: InvalidBaseImagePlatform, and UndefinedVar (the variables of the base
+image), which `undefined.py` finds for files that are only checked. The `check` directive, or the
+build argument of the same meaning, chooses:
 
     # check=skip=StageNameCasing,JSONArgsRecommended;error=true;experimental=all
 """

@@ -155,7 +155,7 @@ class RuleChoice:
             return bool(self.experimental & {_ALL, rule.name})
         return not self.skipped & {_ALL, rule.name}
 
-    def beside(self, comment: str) -> "Checks":
+    def beside(self, comment: str) -> "RuleChoice":
         """Return the choice for an instruction that has this comment above it."""
         for line in comment.splitlines():
             if found := _ABOVE.match(line):

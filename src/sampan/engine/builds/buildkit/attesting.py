@@ -77,7 +77,7 @@ class BuildFacts:
     own_bases: Mapping[Platform, Mapping[str, Image]] = field(default_factory=dict)
     scans: Mapping[Digest, Sequence[GeneratedSbom]] = field(default_factory=dict)
 
-    def of_platform(self, platform: Platform) -> "Facts":
+    def of_platform(self, platform: Platform) -> "BuildFacts":
         """Return the facts with the base images of one platform."""
         return replace(self, bases=self.own_bases.get(platform, self.bases))
 

@@ -77,13 +77,13 @@ class LeftSteps:
         }
         return AnyValue(DETAIL, msgspec.json.encode(solve))
 
-    def _get_source(self, step: FailedStep, place: int) -> "State | _Left":
+    def _get_source(self, step: FailedStep, place: int) -> "ImageState | _Left":
         if place in step.files:
             return _Left(ImageState(), step.files[place])
         number = step.program.mounts[place].source
         return require_state(step.inputs[number]) if number else ImageState()
 
-    def _register(self, one: "State | _Left") -> str:
+    def _register(self, one: "ImageState | _Left") -> str:
         """Return a new name for a state; "" for the empty one."""
         if one == ImageState():
             return ""

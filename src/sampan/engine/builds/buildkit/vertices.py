@@ -147,7 +147,7 @@ class Vertices:
     def __call__(self, event: progress.Event) -> None:
         self._own(event)
 
-    def stage(self, index: int) -> "Steps":
+    def stage(self, index: int) -> "StageVertices":
         steps = StageVertices(self)
         self._all.append(steps)
         return steps
