@@ -79,7 +79,7 @@ class StepCache(Protocol):
 
 
 class BuildCache:
-    """See Cache. `documents` is of kind "buildcache". One for the daemon."""
+    """See StepCache. `documents` is of kind "buildcache". One for the daemon."""
 
     def __init__(self, documents: Documents, images: ImageStore, workers: Workers) -> None:
         self._documents = documents
@@ -109,7 +109,7 @@ class BuildCache:
     async def find_layer(
         self, apart: str, among: frozenset[str] | None = None
     ) -> LocalLayer | None:
-        """See Cache; the layer must come from one of the images `among`, if given."""
+        """See StepCache; the layer must come from one of the images `among`, if given."""
         return await self._workers.run(self._find_layer, apart, among)
 
     async def why(self, key: CacheKey, step: StepPlace) -> tuple[Reason, ...]:

@@ -39,7 +39,7 @@ _PORT = re.compile(r"([\d-]+)(?:/(\w+))?")  # of `80` as of `map[80/tcp:{}]`
 
 
 class ImageHistory:
-    """An image's history as a cache (cache_import.Source). `get` finds images in the store."""
+    """An image's history as an imported cache. `get` finds images in the store."""
 
     def __init__(
         self,

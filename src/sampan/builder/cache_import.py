@@ -76,7 +76,7 @@ class DocumentCache:
 
 @dataclass(slots=True, eq=False, repr=False)
 class CacheWithImports:
-    """See cache.Cache. Looks into `cache` first, then into `imports`."""
+    """See cache.StepCache. Looks into `cache` first, then into `imports`."""
 
     cache: StepCache
     imports: Sequence[ImportedCache]

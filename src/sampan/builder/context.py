@@ -54,7 +54,7 @@ class SpooledFile(msgspec.Struct, frozen=True):
 
 
 class ContextTree:
-    """See trees.Tree. Leaving its context frees the spool, if that is `owned`.
+    """See trees.FileTree. Leaving its context frees the spool, if that is `owned`.
 
     Trees from `without` share the spool. `known` remembers hashes and filtered trees.
     """

@@ -17,7 +17,7 @@ _COPIED_XATTRS = ("security.capability", "user.")
 
 
 class DirectoryTree:
-    """See trees.Tree. Sockets are left out."""
+    """See trees.FileTree. Sockets are left out."""
 
     def __init__(self, root: Path) -> None:
         self.root = root

@@ -19,7 +19,7 @@ _ROOT = Entry(name="", kind=Kind.DIRECTORY, mode=0o755)
 
 
 class JoinedTree:
-    """See trees.Tree."""
+    """See trees.FileTree."""
 
     def __init__(self, trees: Mapping[str, FileTree]) -> None:
         self._trees = trees
@@ -61,7 +61,7 @@ class FileTwice(InvalidArgument):
 
 
 class MergedTree:
-    """See trees.Tree. Making one walks through all of them; raises FileTwice."""
+    """See trees.FileTree. Making one walks through all of them; raises FileTwice."""
 
     def __init__(self, trees: Mapping[str, FileTree]) -> None:
         self._owners: dict[str, FileTree] = {"": next(iter(trees.values()))}
@@ -97,7 +97,7 @@ class MergedTree:
 
 
 class FlatTree:
-    """See trees.Tree. Contents are bytes in memory or files of ours."""
+    """See trees.FileTree. Contents are bytes in memory or files of ours."""
 
     def __init__(self, files: Iterable[tuple[Entry, bytes | Path]] = ()) -> None:
         self._entries: dict[str, Entry] = {"": _ROOT}

@@ -239,7 +239,7 @@ class LlbLowering:
 
 @dataclass(frozen=True, slots=True)
 class PassOn:
-    """See graph.Op. Returns one of its inputs, once all of them are solved."""
+    """See graph.Operation. Returns one of its inputs, once all of them are solved."""
 
     place: int
 

@@ -58,7 +58,7 @@ class SharedRun:
 
 @dataclass(slots=True, eq=False, repr=False)
 class ProgramResult:
-    """See graph.Op. `number` is ROOT, or that of a mount's output."""
+    """See graph.Operation. `number` is ROOT, or that of a mount's output."""
 
     shared: SharedRun
     number: int

@@ -92,7 +92,7 @@ class LayerStacker:
 
 @dataclass(slots=True, eq=False, repr=False)
 class LlbMergeOp:
-    """See graph.Op. Its inputs are states, the lowest first."""
+    """See graph.Operation. Its inputs are states, the lowest first."""
 
     stacks: LayerStacker
 
@@ -110,7 +110,7 @@ class LlbMergeOp:
 
 @dataclass(slots=True, eq=False, repr=False)
 class LlbDiffOp:
-    """See graph.Op. Its inputs are the lower and the upper state."""
+    """See graph.Operation. Its inputs are the lower and the upper state."""
 
     stacks: LayerStacker
 

@@ -55,8 +55,10 @@ class PlainDisplay:
             self._show(digest)
 
     def _note_step(self, digest: str, step: TracedStep) -> None:
+        if digest in self._told:
+            return
         self._waiting.setdefault(digest, [])
-        if step.ended and digest not in self._told:
+        if step.ended:
             self._told.add(digest)
             self._queue_line(digest, f"#{step.number} {_word_end(step)}")
 

@@ -340,7 +340,7 @@ class _Session:
 
 @dataclass(frozen=True, slots=True)
 class _Bundles:
-    """See held.Bundles."""
+    """See held.BundleWriter."""
 
     executor: BuildExecutor
     folder: Path

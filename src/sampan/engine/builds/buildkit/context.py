@@ -141,7 +141,7 @@ class ClientFiles:
 
 
 class FetchedContext:
-    """A client's directory, fetched when a step first needs it (ops.source.Context).
+    """A client's directory, fetched when a step first needs it (ops.source.BuildContext).
 
     `only` are the paths that the Dockerfile names, None for all; `ignore` is None if the ignore
     file has still to be fetched.

@@ -62,7 +62,7 @@ class SessionCredentials:
 
 
 class SessionSecrets:
-    """See builder.given_secrets.Secrets."""
+    """See builder.given_secrets.BuildSecrets."""
 
     def __init__(self, caller: CallerOfBuild) -> None:
         self._caller = caller

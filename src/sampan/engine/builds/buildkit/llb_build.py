@@ -136,7 +136,7 @@ def _make_context(files: ClientFiles, source: SourceOp) -> BuildContext:
 
 
 class _Local:
-    """See ops.source.Context."""
+    """See ops.source.BuildContext."""
 
     def __init__(self, files: ClientFiles, source: SourceOp) -> None:
         self._files = files
@@ -162,7 +162,7 @@ class _Local:
 
 @dataclass(frozen=True, slots=True)
 class _Remote:
-    """See ops.source.Context. A repository, or one downloaded or uploaded file."""
+    """See ops.source.BuildContext. A repository, or one downloaded or uploaded file."""
 
     address: GitUrl | str
     attributes: Mapping[str, str]

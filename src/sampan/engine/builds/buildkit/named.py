@@ -69,7 +69,7 @@ def is_result(definition: Definition) -> bool:
 
 @dataclass(slots=True, eq=False, repr=False)
 class RemoteContext:
-    """See ops.source.Context. A repository or an archive, which lives as long as the job."""
+    """See ops.source.BuildContext. A repository or an archive, which lives as long as the job."""
 
     url: str
     job: BuildJob

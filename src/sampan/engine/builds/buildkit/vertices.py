@@ -46,6 +46,7 @@ class VertexProgress:
         self._inputs = inputs
         self._started = _read_clock()
         self._ended = False
+        self._error = ""
         self._begun: dict[str, Timestamp] = {}
         self._told_ns = 0
         self._publish()
@@ -65,6 +66,11 @@ class VertexProgress:
 
     def fail(self, message: str) -> None:
         self._end(message)
+
+    def repeat_end(self) -> None:
+        """Send the vertex's end again: Compose prints a warning only when its vertex changes."""
+        if self._ended:
+            self._publish(completed=_read_clock(), error=self._error)
 
     def output(self, data: bytes, *, is_stderr: bool = False) -> None:
         stream = _STDERR if is_stderr else _STDOUT
@@ -104,7 +110,7 @@ class VertexProgress:
 
     def _end(self, error: str) -> None:
         if not self._ended:
-            self._ended = True
+            self._ended, self._error = True, error
             self._publish(completed=_read_clock(), error=error)
 
     def _publish(self, completed: Timestamp | None = None, error: str = "") -> None:
@@ -130,7 +136,7 @@ class Vertices:
         self._count = 0
         self._own = StageVertices(self)
         self._all = [self._own]
-        self.last = ""  # the digest of the vertex that began last
+        self.last: VertexProgress | None = None  # the vertex that gets warnings
         self.where: SourceRange | None = None  # the instruction that is being done, or failed
         self.failed = False
         self.source: SourceInfo | None = None  # the Dockerfile
@@ -141,8 +147,9 @@ class Vertices:
         self._count += 1
         unique = f"{self._reference}\0{self._count}\0{name}".encode()
         digest = digest or f"sha256:{hashlib.sha256(unique).hexdigest()}"
-        self.last = self.last or digest
-        return VertexProgress(self._log, digest, name, inputs or [])
+        vertex = VertexProgress(self._log, digest, name, inputs or [])
+        self.last = self.last or vertex
+        return vertex
 
     def __call__(self, event: progress.Event) -> None:
         self._own(event)
@@ -181,7 +188,7 @@ class Vertices:
         if where is not None:
             ranges = [Range(Position(where.first_line), Position(where.last_line))]
         warning = VertexWarning(
-            vertex=self.last,
+            vertex=self.last.digest if self.last else "",
             level=1,
             short=text.encode(),
             detail=[detail.encode()] if detail else [],
@@ -189,7 +196,9 @@ class Vertices:
             info=self.source if ranges else None,
             ranges=ranges,
         )
-        self._log.add(StatusResponse(warnings=[warning]))
+        self.add_warning(warning)
+        if self.last is not None:
+            self.last.repeat_end()
 
 
 class StageVertices:
@@ -236,7 +245,7 @@ class StageVertices:
             if self._owner.platform:
                 place = f"[{self._owner.platform} {place.removeprefix('[')}"
             self._step = self._owner.begin(f"{place} {event.text}".strip(), inputs, event.digest)
-            self._last = self._owner.last = self._step.digest
+            self._last, self._owner.last = self._step.digest, self._step
 
     def _finish(self) -> None:
         if self._step is not None:

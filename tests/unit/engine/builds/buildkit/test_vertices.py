@@ -145,3 +145,13 @@ def test_a_warning_names_the_page_of_its_rule():
     log = StatusLog()
     Vertices(log, "r")(progress.LintFound("FromAsCasing", "text", "", SourceRange(2, 2)))
     assert log.kept[0].warnings[0].url.endswith("/from-as-casing/")
+
+
+def test_a_vertex_that_has_ended_is_sent_again_after_its_warning():
+    log = StatusLog()
+    vertices = Vertices(log, "r")
+    vertices.begin("a").done()
+    vertices.warn("late")
+    warned, again = log.kept[-2:]
+    assert warned.warnings[0].vertex == again.vertexes[0].digest
+    assert again.vertexes[0].completed
