@@ -22,6 +22,7 @@ from sampan.engine.images.listing import ImageListing
 from sampan.engine.volumes import Volumes
 from sampan.errors import NotFound
 from sampan.lib import gotime
+from sampan.lib.dataclass import dataclass, field
 from sampan.lib.workers import Workers
 from sampan.oci.digest import Digest
 from sampan.store.content import ContentStore
@@ -36,42 +37,31 @@ from sampan.wire.system import BuildCacheRecord, DiskUsage
 Parts = dict[tuple[str, str], int]  # (layer or blob, its name): bytes
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class DiskUsages:
-    def __init__(
-        self,
-        *,
-        containers: Lister,
-        listing: ImageListing,
-        volumes: Volumes,
-        cache: BuildCacheUse,
-        images: ImageStore,
-        content: ContentStore,
-        snapshots: Snapshotter,
-        workers: Workers,
-    ) -> None:
-        self._containers = containers
-        self._listing = listing
-        self._volumes = volumes
-        self._cache = cache
-        self._images = images
-        self._content = content
-        self._snapshots = snapshots
-        self._workers = workers
-        self._layers: dict[str, int] = {}  # by chain id
+    containers: Lister
+    listing: ImageListing
+    volumes: Volumes
+    cache: BuildCacheUse
+    images: ImageStore
+    content: ContentStore
+    snapshots: Snapshotter
+    workers: Workers
+    _layers: dict[str, int] = field(default_factory=dict, init=False)
 
     async def usage(self, kinds: frozenset[str]) -> DiskUsage:
         """Lists of kinds that weren't asked for stay None."""
         images = containers = volumes = cache = None
         size_bytes = 0
         if "image" in kinds:
-            size_bytes = await self._workers.run(self._all_images)
-            shown = await self._listing.list(containers=True)
-            images = await self._workers.run(self._image_rows, shown)
+            size_bytes = await self.workers.run(self._all_images)
+            shown = await self.listing.list(containers=True)
+            images = await self.workers.run(self._image_rows, shown)
         if "container" in kinds:
-            found = await self._containers.list(Filters(), everything=True)
-            containers = await self._workers.run(self._container_rows, found)
+            found = await self.containers.list(Filters(), everything=True)
+            containers = await self.workers.run(self._container_rows, found)
         if "volume" in kinds:
-            volumes = list(await self._volumes.usage())
+            volumes = list(await self.volumes.usage())
         if "build-cache" in kinds:
             cache = await self._cache_rows()
         return DiskUsage(
@@ -86,18 +76,18 @@ class DiskUsages:
 
     def _all_images(self) -> int:
         """Of all layers and blobs, of those too that no image names (yet, or any more)."""
-        committed = [found.key for found in self._snapshots.walk() if found.committed]
-        self._layers = {key: size for key, size in self._layers.items() if key in set(committed)}
-        return sum(map(self._layer, committed)) + sum(map(self._blob, self._content.list()))
+        committed = [found.key for found in self.snapshots.walk() if found.committed]
+        self._layers = {key: self._layers[key] for key in committed if key in self._layers}
+        return sum(map(self._layer, committed)) + sum(map(self._blob, self.content.list()))
 
     def _layer(self, chain: str) -> int:
         if chain not in self._layers:
             with suppress(NotFound):
-                self._layers[chain] = allocated_bytes(self._snapshots.upper(chain).parent)
+                self._layers[chain] = allocated_bytes(self.snapshots.upper(chain).parent)
         return self._layers.get(chain, 0)
 
     def _blob(self, digest: Digest) -> int:
-        return allocated_bytes(self._content.path(digest))
+        return allocated_bytes(self.content.path(digest))
 
     def _parts(self, image: Image) -> Parts:
         """The layers and blobs of an image (one digest may be both), with their sizes."""
@@ -112,7 +102,7 @@ class DiskUsages:
         found: list[tuple[ImageSummary, Parts]] = []
         for row in shown:
             with suppress(NotFound):  # removed meanwhile
-                found.append((row, self._parts(self._images.get(Digest(row.Id)))))
+                found.append((row, self._parts(self.images.get(Digest(row.Id)))))
         users = Counter(part for _, parts in found for part in parts)
         return [
             msgspec.structs.replace(
@@ -129,17 +119,17 @@ class DiskUsages:
         rows = []
         for row in found:
             with suppress(NotFound):  # removed meanwhile
-                own = allocated_bytes(self._snapshots.upper(row.Id), below_only=True)
+                own = allocated_bytes(self.snapshots.upper(row.Id), below_only=True)
                 below = self._below(row.Id)
                 rows.append(msgspec.structs.replace(row, SizeRw=own, SizeRootFs=own + below))
         return rows
 
     def _below(self, key: str) -> int:
         total = 0
-        following = self._snapshots.parent(key)
+        following = self.snapshots.parent(key)
         while following is not None:
             total += self._layer(following)
-            following = self._snapshots.parent(following)
+            following = self.snapshots.parent(following)
         return total
 
     async def _cache_rows(self) -> list[BuildCacheRecord]:
@@ -156,5 +146,5 @@ class DiskUsages:
                 LastUsedAt=gotime.format_ns(record.used_ns),
                 UsageCount=record.uses,
             )
-            for record in await self._cache.records()
+            for record in await self.cache.records()
         ]

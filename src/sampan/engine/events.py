@@ -5,7 +5,7 @@ point. Types, actions and attributes are those of the Engine API (events since A
 """
 
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from sampan.lib import gotime
@@ -71,12 +71,3 @@ class EventLog:
     def close(self) -> None:
         """End all live streams (at daemon shutdown)."""
         self._live.close()
-
-
-Match = Callable[[Event], bool]
-
-
-async def select(events: AsyncIterator[Event], match: Match) -> AsyncIterator[Event]:
-    async for event in events:
-        if match(event):
-            yield event

@@ -14,6 +14,7 @@ from typing import Protocol
 from sampan.engine.events import EventLog
 from sampan.errors import Conflict
 from sampan.lib import gotime
+from sampan.lib.dataclass import dataclass, field
 from sampan.lib.locks import KeyedLocks
 from sampan.lib.workers import Workers
 from sampan.volumes.drivers import DRIVERS
@@ -38,18 +39,16 @@ class VolumeUsers(Protocol):
         """Volume name -> ids of the containers that mount it, whatever their state."""
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Volumes:
     """The use cases of `docker volume`."""
 
-    def __init__(
-        self, *, store: VolumeStore, users: VolumeUsers, events: EventLog, workers: Workers
-    ) -> None:
-        self._store = store
-        self._users = users
-        self._events = events
-        self._workers = workers
-        self._held: Counter[str] = Counter()
-        self._locks = KeyedLocks()
+    store: VolumeStore
+    users: VolumeUsers
+    events: EventLog
+    workers: Workers
+    _held: Counter[str] = field(default_factory=Counter, init=False)
+    _locks: KeyedLocks = field(default_factory=KeyedLocks, init=False)
 
     @contextmanager
     def held(self, name: str) -> Iterator[None]:
@@ -85,8 +84,8 @@ class Volumes:
         An anonymous one goes with the container `owner`, even if that never comes to be.
         """
         async with self._locks.hold(name) if name else nullcontext():  # no removal is underway
-            volume, new = await self._workers.run(
-                self._store.create,
+            volume, new = await self.workers.run(
+                self.store.create,
                 name,
                 driver=driver or "local",
                 options=options,
@@ -94,26 +93,26 @@ class Volumes:
                 owner=owner,
             )
         if new:
-            self._events.publish("volume", "create", volume.name, {"driver": volume.driver})
+            self.events.publish("volume", "create", volume.name, {"driver": volume.driver})
         return volume
 
     async def inspect(self, name: str) -> VolumeView:
-        return view(await self._workers.run(self._store.get, name))
+        return view(await self.workers.run(self.store.get, name))
 
     async def list(self, filters: Filters) -> VolumeList:
         filters.check_keys(LIST_FILTERS)
-        volumes = await self._workers.run(self._store.list)
-        used = self._users.volumes_in_use()
+        volumes = await self.workers.run(self.store.list)
+        used = self.users.volumes_in_use()
         return VolumeList(
             Volumes=[view(volume) for volume in volumes if _matches(volume, filters, used)]
         )
 
     async def usage(self) -> Sequence[VolumeView]:
         """All volumes with their size and number of users, for `system df`."""
-        used = self._users.volumes_in_use()
+        used = self.users.volumes_in_use()
         found = []
-        for volume in await self._workers.run(self._store.list):
-            size_bytes = await self._workers.run(self._store.usage_bytes, volume)
+        for volume in await self.workers.run(self.store.list):
+            size_bytes = await self.workers.run(self.store.usage_bytes, volume)
             found.append(
                 view(
                     volume,
@@ -125,21 +124,21 @@ class Volumes:
     async def remove(self, name: str, *, force: bool = False) -> None:
         """Raises NoSuchVolume (unless `force`) and VolumeInUse."""
         async with self._locks.hold(name):
-            volume = await self._workers.run(self._store.find, name)
+            volume = await self.workers.run(self.store.find, name)
             if volume is None:
                 if force:
                     return
                 raise NoSuchVolume(name)
-            containers = self._users.volumes_in_use().get(name, [])
+            containers = self.users.volumes_in_use().get(name, [])
             if containers or name in self._held:
                 raise VolumeInUse(name, containers)
-            await self._workers.run(self._store.remove, name)
-        self._events.publish("volume", "destroy", name, {"driver": volume.driver})
+            await self.workers.run(self.store.remove, name)
+        self.events.publish("volume", "destroy", name, {"driver": volume.driver})
 
     async def disown(self, names: Sequence[str]) -> None:
         """Anonymous volumes that outlive the container they were made for."""
         if names:
-            await self._workers.run(self._store.disown, names)
+            await self.workers.run(self.store.disown, names)
 
     async def prune(self, filters: Filters) -> VolumesPruned:
         """Remove unused volumes: anonymous ones, or all with the filter `all=true`.
@@ -149,18 +148,18 @@ class Volumes:
         """
         filters.check_keys(PRUNE_FILTERS)
         everything = filters.boolean("all")
-        used = self._users.volumes_in_use()
+        used = self.users.volumes_in_use()
         removed, reclaimed = [], 0
-        for volume in await self._workers.run(self._store.list):
+        for volume in await self.workers.run(self.store.list):
             if volume.name in used or volume.options or not (volume.anonymous or everything):
                 continue
             if filters.match_labels(volume.labels) and filters.match_no_labels(volume.labels):
-                size_bytes = await self._workers.run(self._store.usage_bytes, volume)
+                size_bytes = await self.workers.run(self.store.usage_bytes, volume)
                 with suppress(VolumeInUse):  # by a container that came meanwhile
                     await self.remove(volume.name, force=True)
                     removed.append(volume.name)
                     reclaimed += size_bytes
-        self._events.publish("volume", "prune", "", {"reclaimed": str(reclaimed)})
+        self.events.publish("volume", "prune", "", {"reclaimed": str(reclaimed)})
         return VolumesPruned(VolumesDeleted=removed, SpaceReclaimed=reclaimed)
 
     @staticmethod

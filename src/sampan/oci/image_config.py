@@ -13,6 +13,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib import gotime
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import Digest, parse_digest
+from sampan.oci.manifest import drop_nulls
 
 Empty = dict[str, Any]  # Go's struct{} as a map value
 
@@ -136,7 +137,7 @@ def _normalised(document: dict[str, Any]) -> dict[str, Any]:
         found["config"] = _normalised_config(config)
     for key in ("history", "rootfs"):
         if isinstance(found.get(key), dict | list):
-            found[key] = _deep_without_nulls(found[key])
+            found[key] = drop_nulls(found[key])
     return found
 
 
@@ -156,11 +157,3 @@ def _normalised_config(config: dict[str, Any]) -> dict[str, Any]:
 
 def _without_nulls(document: dict[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in document.items() if value is not None}
-
-
-def _deep_without_nulls(value: Any) -> Any:
-    if isinstance(value, dict):
-        return {key: _deep_without_nulls(item) for key, item in _without_nulls(value).items()}
-    if isinstance(value, list):
-        return [_deep_without_nulls(item) for item in value]
-    return value

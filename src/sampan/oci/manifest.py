@@ -60,7 +60,7 @@ def parse_manifest(
     if skip_foreign and kind is Index and isinstance(document["manifests"], list):
         document["manifests"] = [one for one in document["manifests"] if not _is_foreign(one)]
     try:
-        return msgspec.convert(_without_nulls(document), kind)
+        return msgspec.convert(drop_nulls(document), kind)
     except msgspec.ValidationError as error:
         raise InvalidManifest(f"invalid manifest: {error}") from error
 
@@ -104,9 +104,9 @@ def _kind(document: dict[str, Any], said: str | None) -> type[Manifest] | type[I
     return Index if is_index else Manifest
 
 
-def _without_nulls(value: Any) -> Any:
+def drop_nulls(value: Any) -> Any:
     if isinstance(value, dict):
-        return {key: _without_nulls(entry) for key, entry in value.items() if entry is not None}
+        return {key: drop_nulls(entry) for key, entry in value.items() if entry is not None}
     if isinstance(value, list):
-        return [_without_nulls(entry) for entry in value]
+        return [drop_nulls(entry) for entry in value]
     return value

@@ -16,9 +16,15 @@ import msgspec
 
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.locks import KeyedLocks
-from sampan.registry.failures import ErrorAnswer, ErrorItem, NoBasicCredentials, read_error
+from sampan.registry.failures import (
+    ErrorAnswer,
+    ErrorItem,
+    NoBasicCredentials,
+    is_temporary,
+    pause,
+    read_error,
+)
 from sampan.registry.keychain import Credentials
-from sampan.registry.retries import is_temporary, pause
 from sampan.registry.transport import Transport, read_capped
 
 CLIENT_ID = "sampan"

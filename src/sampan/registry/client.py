@@ -7,7 +7,7 @@ none answered. What a host wants (its challenges) is asked at `/v2/` and remembe
 minutes; when that leads nowhere it is asked again.
 
     401               one fresh token, then the answer stands
-    429, 502-504,     tried again (retries.py) up to `max_attempts`, while the body can be sent
+    429, 502-504,     tried again (failures.py) up to `max_attempts`, while the body can be sent
     broken off        again (`retry=False` otherwise)
 """
 
@@ -23,9 +23,15 @@ from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.dataclass import dataclass, replace
 from sampan.oci.reference import Reference
 from sampan.registry.auth import Authorizer, Challenge, parse_challenges, repository_scope
-from sampan.registry.failures import ErrorAnswer, NoBasicCredentials, Unreachable, read_error
+from sampan.registry.failures import (
+    ErrorAnswer,
+    NoBasicCredentials,
+    Unreachable,
+    is_temporary,
+    pause,
+    read_error,
+)
 from sampan.registry.keychain import ANONYMOUS, Credentials
-from sampan.registry.retries import is_temporary, pause
 from sampan.registry.settings import Endpoint, RegistrySettings, endpoints, registry_host
 from sampan.registry.transport import SILENCE_S, Body, Transport
 

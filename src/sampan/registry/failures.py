@@ -4,6 +4,8 @@
 the registry said no. `resolver` turns the latter into kinds that say what it means for an image.
 """
 
+import asyncio
+import random
 import time
 from email.utils import parsedate_to_datetime
 
@@ -15,6 +17,11 @@ from sampan.lib.dataclass import dataclass
 from sampan.lib.webfailures import reason_of
 
 CAP_BYTES = 64 * 1024  # of an error body; the rest isn't read
+PAUSE_S = 0.25  # before the second attempt; doubled for each further one
+MAX_PAUSE_S = 8.0
+MAX_RETRY_AFTER_S = 30.0
+
+_TEMPORARY = frozenset({429, 502, 503, 504})
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,3 +140,28 @@ def _find_denial(response: aiohttp.ClientResponse) -> str:
 def unreachable(method: str, url: str, error: BaseException) -> Unreachable:
     """Name the cause as Go's net package does, because users search for those words."""
     return Unreachable(method=method, url=url, reason=reason_of(error))
+
+
+def is_temporary(error: ErrorAnswer) -> bool:
+    """Whether asking again soon may help."""
+    if error.is_final:
+        return False
+    return error.status in _TEMPORARY and (error.retry_after_s or 0.0) <= MAX_RETRY_AFTER_S
+
+
+def is_blob_worth_it(error: ErrorAnswer) -> bool:
+    """Whether a blob's transfer is begun anew, as Docker does it for more than for questions.
+
+    500 is what registries say when their storage stumbles; an upload's session is lost when one of
+    them restarts, or when another one behind the same name is asked.
+    """
+    lost = error.status == 500 or error.has("BLOB_UPLOAD_UNKNOWN", "BLOB_UPLOAD_INVALID")
+    return is_temporary(error) or (lost and "no space left" not in error.message)
+
+
+async def pause(attempt: int, error: ErrorAnswer | None = None) -> None:
+    """Wait before the attempt after `attempt`, or as long as the registry asked in `error`."""
+    seconds = min(PAUSE_S * 2 ** (attempt - 1), MAX_PAUSE_S) * random.uniform(0.75, 1.25)  # noqa: S311 - no secret
+    if error is not None and error.retry_after_s is not None:
+        seconds = min(error.retry_after_s, MAX_RETRY_AFTER_S)
+    await asyncio.sleep(seconds)

@@ -15,8 +15,14 @@ import aiohttp
 
 from sampan.oci.descriptor import Descriptor
 from sampan.registry.client import Repository, is_missing
-from sampan.registry.failures import BlobCorrupt, ErrorAnswer, Unreachable, unreachable
-from sampan.registry.retries import is_blob_worth_it, pause
+from sampan.registry.failures import (
+    BlobCorrupt,
+    ErrorAnswer,
+    Unreachable,
+    is_blob_worth_it,
+    pause,
+    unreachable,
+)
 
 _CONTENT_RANGE = re.compile(r"bytes (\d+)-\d+/(\d+|\*)")
 _RANGE_NOT_SATISFIABLE = 416

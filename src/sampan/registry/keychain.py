@@ -61,7 +61,7 @@ def from_config_header(value: str | None) -> dict[str, Credentials]:
         decoded = msgspec.json.decode(_decode_base64(value or ""), type=dict[str, _AuthConfig])
     except (ValueError, msgspec.MsgspecError):
         return {}
-    return {_domain(server): from_auth_config(config) for server, config in decoded.items()}
+    return {parse_server(server): from_auth_config(config) for server, config in decoded.items()}
 
 
 class _ConfigFile(msgspec.Struct, frozen=True):
@@ -71,7 +71,9 @@ class _ConfigFile(msgspec.Struct, frozen=True):
 def from_config_file(data: bytes) -> dict[str, Credentials]:
     """Registry host -> credentials; anonymous where a helper keeps them. Raises ValueError."""
     decoded = msgspec.json.decode(data, type=_ConfigFile)
-    return {_domain(server): from_auth_config(entry) for server, entry in decoded.auths.items()}
+    return {
+        parse_server(server): from_auth_config(entry) for server, entry in decoded.auths.items()
+    }
 
 
 def for_domain(keychain: Mapping[str, Credentials], domain: str) -> Credentials:
@@ -93,7 +95,7 @@ def from_auth_config(config: Any) -> Credentials:
     )
 
 
-def _domain(server: str) -> str:
+def parse_server(server: str) -> str:
     host = server.removeprefix("https://").removeprefix("http://").partition("/")[0]
     return HUB_DOMAIN if host in {"index.docker.io", HUB_REGISTRY} or server == HUB_INDEX else host
 

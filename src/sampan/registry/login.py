@@ -4,8 +4,8 @@ from sampan.errors import Internal, Unauthenticated
 from sampan.registry.auth import Challenge, basic, parse_challenges
 from sampan.registry.client import Registries
 from sampan.registry.failures import ErrorAnswer, Unreachable, read_error
-from sampan.registry.keychain import Credentials
-from sampan.registry.settings import HUB_DOMAIN, HUB_INDEX, HUB_REGISTRY, Endpoint, endpoints
+from sampan.registry.keychain import Credentials, parse_server
+from sampan.registry.settings import HUB_DOMAIN, Endpoint, endpoints
 
 _LOGIN_CLIENT = "docker"  # token servers know this one as the client that may have refresh tokens
 
@@ -24,7 +24,7 @@ class Logins:
 
         Raises LoginRefused, Unreachable.
         """
-        domain = server_domain(credentials.server_address)
+        domain = parse_server(credentials.server_address) or HUB_DOMAIN
         failure: Unreachable | None = None
         waiting = endpoints(self._registries.settings, domain, pull=False)
         while waiting:
@@ -35,14 +35,6 @@ class Logins:
                 failure = error
                 waiting[:0] = await self._registries.reconsider(endpoint)
         raise failure or Internal("no registry to log in to")
-
-
-def server_domain(address: str) -> str:
-    """`reg.example:5000` of what users and clients write: with scheme, path, or empty."""
-    if not address or address == HUB_INDEX:
-        return HUB_DOMAIN
-    host = address.removeprefix("https://").removeprefix("http://").partition("/")[0]
-    return HUB_DOMAIN if host in {"index.docker.io", HUB_REGISTRY} else host
 
 
 async def _login_at(registries: Registries, endpoint: Endpoint, credentials: Credentials) -> str:

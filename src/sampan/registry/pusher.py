@@ -18,8 +18,7 @@ from sampan.oci.digest import Digest
 from sampan.oci.mediatypes import ACCEPTED
 from sampan.registry.auth import repository_scope
 from sampan.registry.client import PULL, Repository, is_missing
-from sampan.registry.failures import ErrorAnswer, Unreachable
-from sampan.registry.retries import is_blob_worth_it, pause
+from sampan.registry.failures import ErrorAnswer, Unreachable, is_blob_worth_it, pause
 
 CHUNK_BYTES = 256 * 1024
 
@@ -40,8 +39,14 @@ class BlobPusher:
         self._workers = workers
 
     async def has_blob(self, digest: Digest) -> bool:
+        return await self._exists(f"blobs/{digest}", {})
+
+    async def has_manifest(self, digest: Digest) -> bool:
+        return await self._exists(f"manifests/{digest}", {"Accept": ", ".join(ACCEPTED)})
+
+    async def _exists(self, path: str, headers: dict[str, str]) -> bool:
         try:
-            async with self._repository.request("HEAD", f"blobs/{digest}"):
+            async with self._repository.request("HEAD", path, headers=headers):
                 return True
         except ErrorAnswer as error:
             if is_missing(error):
@@ -68,17 +73,6 @@ class BlobPusher:
             return False  # may not read the source: an ordinary upload will do
         await self._cancel(location)
         return False
-
-    async def has_manifest(self, digest: Digest) -> bool:
-        try:
-            async with self._repository.request(
-                "HEAD", f"manifests/{digest}", headers={"Accept": ", ".join(ACCEPTED)}
-            ):
-                return True
-        except ErrorAnswer as error:
-            if is_missing(error):
-                return False
-            raise
 
     async def upload(
         self, digest: Digest, size_bytes: int, source: Callable[[], BinaryIO], progress: Progress

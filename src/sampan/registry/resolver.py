@@ -213,11 +213,8 @@ async def fetch_manifest(
         raise ManifestCorrupt(digest=wanted)
     if media_type not in mediatypes.INDEXES | mediatypes.MANIFESTS | mediatypes.SCHEMA1:
         media_type = _declared(data) or mediatypes.DOCKER_MANIFEST
-    descriptor = Descriptor(mediaType=media_type, digest=digest, size=len(data))
-    if expected is not None and expected.platform is not None:
-        descriptor = Descriptor(
-            mediaType=media_type, digest=digest, size=len(data), platform=expected.platform
-        )
+    platform = expected.platform if expected else None
+    descriptor = Descriptor(mediaType=media_type, digest=digest, size=len(data), platform=platform)
     return Blob(descriptor, data)
 
 

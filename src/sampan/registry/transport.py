@@ -6,22 +6,24 @@ Failures below HTTP become `Unreachable`. Retrying is the business of the caller
 be repeated.
 """
 
+import socket
 import ssl
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import aiohttp
+from aiohttp.abc import AbstractResolver, ResolveResult
+from aiohttp.resolver import DefaultResolver
 from yarl import URL
 
 from sampan.errors import InvalidArgument
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.proxies import split_port
 from sampan.lib.tls import client_context
-from sampan.registry.addresses import GuardedResolver
 from sampan.registry.failures import ErrorAnswer, ErrorItem, unreachable
-from sampan.registry.settings import LOOPBACK, RegistrySettings, is_insecure
+from sampan.registry.settings import LOOPBACK, RegistrySettings, is_insecure, is_within
 
 CONNECT_S = 30.0
 SILENCE_S = 60.0  # within an answer, and before one to a question
@@ -32,6 +34,51 @@ _CHUNK_BYTES = 256 * 1024
 
 # A body that can be sent again: bytes, or a function that opens the stream anew.
 Body = bytes | Callable[[], AsyncIterator[bytes]] | None
+
+
+class GuardedResolver(AbstractResolver):
+    """The machine's resolver, which remembers who was trusted for where it is."""
+
+    def __init__(self) -> None:
+        self._inner: AbstractResolver | None = None
+        self._networks: dict[str, Sequence[str]] = {}
+
+    async def trust(self, name: str, networks: Sequence[str]) -> bool:
+        """Whether `name` has an address in `networks`; from now on it has no others."""
+        try:
+            found = await self._open().resolve(name, 0, socket.AF_UNSPEC)
+        except OSError:
+            return False
+        if not any(is_within(one["host"], networks) for one in found):
+            return False
+        self._networks[name] = tuple(networks)
+        return True
+
+    def forget(self) -> None:
+        self._networks.clear()
+
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        found = await self._open().resolve(host, port, family)
+        networks = self._networks.get(host)
+        if networks is None:
+            return found
+        inside = [one for one in found if is_within(one["host"], networks)]
+        if not inside:
+            raise OSError(None, f"{host} has left the networks of insecure registries")
+        return inside
+
+    async def close(self) -> None:
+        if self._inner is not None:
+            await self._inner.close()
+            self._inner = None
+
+    def _open(self) -> AbstractResolver:
+        """Made when it is first needed: it belongs to the event loop that runs then."""
+        if self._inner is None:
+            self._inner = DefaultResolver()
+        return self._inner
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,6 @@ from sampan.store.decompress import Compression, decompressed
 from sampan.store.entry_owners import to_machine
 from sampan.store.extractor import Extractor
 
-Progress = Callable[[int], None]  # told how many (compressed) bytes were read so far
 Ahead = Callable[[Readable], AbstractContextManager[Readable]]
 
 
@@ -30,14 +29,6 @@ class Unpacked:
     """`size_bytes` is the sum of the files' sizes; `diff_id` is None if nobody hashed."""
 
     diff_id: Digest | None
-    size_bytes: int
-    inodes: int
-    compression: Compression
-
-
-@dataclass(frozen=True, slots=True)
-class Extracted:
-    diff_id: Digest
     size_bytes: int
     inodes: int
     compression: Compression
@@ -58,32 +49,7 @@ class _Hashing:
         return Digest(PREFIX + self._hash.hexdigest())
 
 
-class _Counting:
-    def __init__(self, source: Readable, on_progress: Progress) -> None:
-        self._source = source
-        self._on_progress = on_progress
-        self._total = 0
-
-    def read(self, size: int, /) -> Bytes:
-        data = self._source.read(size)
-        self._total += len(data)
-        self._on_progress(self._total)
-        return data
-
-
-def extract(source: Readable, root: Path, *, on_progress: Progress | None = None) -> Extracted:
-    """Unpack a layer, compressed or not, into the empty directory `root`.
-
-    Raises InvalidArgument for bad archives, DataLoss for bad compression, OSError of the disk.
-    """
-    if on_progress is not None:
-        source = _Counting(source, on_progress)
-    done = unpack(source, root)
-    assert done.diff_id is not None
-    return Extracted(done.diff_id, done.size_bytes, done.inodes, done.compression)
-
-
-def unpack(
+def extract(
     source: Readable, root: Path, *, hash_uncompressed: bool = True, ahead: Ahead = nullcontext
 ) -> Unpacked:
     """As `extract`. A caller that hashes the bytes anyway spares it for uncompressed ones.

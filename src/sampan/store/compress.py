@@ -16,6 +16,7 @@ from sampan.lib.dataclass import dataclass
 from sampan.lib.tarstream import CHUNK, Bytes
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
+from sampan.oci.digest import Digest
 from sampan.store.content import ContentStore
 from sampan.store.decompress import MAGIC_BYTES, Compression, decompressed, detect
 from sampan.store.leases import Lease
@@ -54,15 +55,18 @@ class _Packer(Protocol):
 def compressed_form(content: ContentStore, blob: Descriptor) -> Descriptor | None:
     """The blob itself if registries and their clients take it as it is."""
     compression = _compression_of(content, blob)
-    if compression is Compression.GZIP:
-        media_type = mediatypes.DOCKER_LAYER_GZIP
-    elif compression is Compression.ZSTD:
-        media_type = mediatypes.OCI_LAYER_ZSTD
-    else:
+    if compression not in {Compression.GZIP, Compression.ZSTD}:
         return None
     if mediatypes.is_layer(blob.mediaType) and blob.mediaType not in mediatypes.PLAIN_LAYERS:
-        media_type = blob.mediaType
-    return Descriptor(mediaType=media_type, digest=blob.digest, size=blob.size)
+        return Descriptor(mediaType=blob.mediaType, digest=blob.digest, size=blob.size)
+    return describe_layer(blob.digest, blob.size, compression)
+
+
+def describe_layer(digest: Digest, size_bytes: int, compression: Compression) -> Descriptor:
+    """Return a descriptor of a blob that came without one: Docker's media types, OCI's for zstd."""
+    types = _OCI_TYPES if compression is Compression.ZSTD else _DOCKER_TYPES
+    media_type = types.get(compression, mediatypes.DOCKER_LAYER)
+    return Descriptor(mediaType=media_type, digest=digest, size=size_bytes)
 
 
 def compress(content: ContentStore, blob: Descriptor, lease: Lease) -> Descriptor:

@@ -21,9 +21,7 @@ from sampan.store.leases import Leases
 from sampan.store.removal import remove_tree
 from sampan.store.snapshots import Snapshot, Snapshotter
 
-_AT_ONCE = (
-    32  # snapshots that one commit forgets: it must fit into the log's reserve (lib/sqlitespare.py)
-)
+_AT_ONCE = 32  # snapshots in one commit: it must fit into the log's reserve (lib/sqlitespare.py)
 _THREADS = 4  # that remove files: each waits for the file system's journal
 
 

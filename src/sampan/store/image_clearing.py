@@ -48,7 +48,7 @@ def clear_images(
 
 
 def _clear(cursor: sqlite3.Cursor, identifier: Digest, *, untagged: bool) -> Cleared:
-    names = _names(cursor, identifier)
+    names = read_names(cursor, identifier)
     if untagged and any(name.tag is not None for name in names):
         return Cleared((), is_removed=False)
     cursor.execute("DELETE FROM image_refs WHERE image = ?", (identifier,))
@@ -61,7 +61,7 @@ def _clear(cursor: sqlite3.Cursor, identifier: Digest, *, untagged: bool) -> Cle
     return Cleared(names, is_removed=removed > 0)
 
 
-def _names(cursor: sqlite3.Cursor, identifier: Digest) -> list[Reference]:
+def read_names(cursor: sqlite3.Cursor, identifier: Digest) -> list[Reference]:
     rows = cursor.execute(
         "SELECT reference FROM image_refs WHERE image = ?1"
         " UNION ALL SELECT name || '@' || digest FROM image_digests WHERE image = ?1",

@@ -15,8 +15,9 @@ from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest, chain_ids
 from sampan.oci.image_config import ImageSpec
+from sampan.oci.reference import Reference
 from sampan.store.content import ContentStore
-from sampan.store.image_clearing import RELEASE, Cleared, LayerTree, clear_images
+from sampan.store.image_clearing import RELEASE, Cleared, LayerTree, clear_images, read_names
 from sampan.store.image_records import COLUMNS, Image, from_row, replace_layers, to_row
 from sampan.store.metadata import Database
 from sampan.store.tops import FORGET_UNNAMED
@@ -121,6 +122,14 @@ class ImageRows:
     def children(self, identifier: Digest) -> Images:
         """Images built from this one."""
         return self._select("WHERE parent = ? ORDER BY created_ns", (identifier,))
+
+    def find_parent(self, image: Image) -> Image | None:
+        return next(iter(self._select("WHERE id = ?", (image.parent,))), None)
+
+    def list_names(self, identifier: Digest) -> Sequence[Reference]:
+        """Return the image's tags and digests, sorted."""
+        with self._database.reading() as cursor:
+            return read_names(cursor, identifier)
 
     def set_parent(self, identifier: Digest, parent: Digest) -> None:
         with self._database.transaction() as cursor:

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Iterable, Mapping, Sequence
 
 from sampan.lib import gotime
-from sampan.oci.digest import PREFIX, Digest, InvalidDigest, parse_digest, sha256_of
+from sampan.oci.digest import PREFIX, Digest, InvalidDigest, parse_digest
 from sampan.oci.platform import Platform, PlatformMismatch, best, host_platform
 from sampan.oci.reference import Reference, parse_reference
 from sampan.store.content import ContentStore
@@ -268,8 +268,3 @@ def _whole_id(text: str) -> Digest | None:
         return parse_digest(text)
     except InvalidDigest:
         return None
-
-
-def image_id(config: bytes) -> Digest:
-    """The id that an image with this config has."""
-    return sha256_of(config)

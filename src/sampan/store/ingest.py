@@ -25,18 +25,13 @@ from sampan.errors import Cancelled, DataLoss
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tarstream import CHUNK, Bytes, Readable
 from sampan.oci.digest import Digest
-from sampan.store.apply import Unpacked, unpack
+from sampan.store.apply import Unpacked, extract
 from sampan.store.content import ContentStore, Info
 from sampan.store.decompress import Compression
 from sampan.store.leases import Lease
 from sampan.store.snapshots import Snapshotter, Stage, Usage
 
 _CAPACITY_BYTES = 4 << 20
-
-
-class WrongDiffId(DataLoss):
-    def __init__(self, *, expected: Digest, found: Digest) -> None:
-        super().__init__(f"layer has diff id {found}, expected {expected}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,14 +191,11 @@ class LayerIngest:
         return True
 
     def finish(
-        self,
-        expected: Digest | None = None,
-        expected_size: int | None = None,
-        expected_diff_id: Digest | None = None,
+        self, expected: Digest | None = None, expected_size: int | None = None
     ) -> IngestedLayer:
         """All bytes were written: commit the blob and hand the filled stage over.
 
-        Raises WrongDigest, WrongSize, WrongDiffId, or what made the archive unreadable.
+        Raises WrongDigest, WrongSize, or what made the archive unreadable.
         """
         self._check()
         self._expected = (expected, expected_size)
@@ -214,9 +206,6 @@ class LayerIngest:
         assert self._info is not None
         assert self._unpacked is not None
         diff_id = self._unpacked.diff_id or self._info.digest
-        if expected_diff_id not in {None, diff_id}:
-            assert expected_diff_id is not None
-            raise WrongDiffId(expected=expected_diff_id, found=diff_id)
         self._handed_over = True
         return IngestedLayer(
             self._info.digest,
@@ -286,7 +275,7 @@ class LayerIngest:
         # the blob's thread hashes the same bytes if they aren't compressed
         with self._kept:
             source = _Joined(self._kept, self.kept_bytes, self._to_tree)
-            self._unpacked = unpack(
+            self._unpacked = extract(
                 source, self._stage.path, hash_uncompressed=False, ahead=self._read_ahead
             )
 

@@ -23,8 +23,8 @@ from sampan.oci.platform import Platform
 from sampan.store import oci_layout
 from sampan.store.content import ContentStore, WrongDigest
 from sampan.store.decompress import Compression, decompressed, detect
+from sampan.store.images import ImageStore
 from sampan.store.ingest import IngestedLayer, LayerIngest
-from sampan.store.known_layers import KnownLayers
 from sampan.store.leases import Lease
 from sampan.store.members import clean_parts
 from sampan.store.oci_layout import InvalidArchive
@@ -40,6 +40,30 @@ _USTAR = slice(257, 262)
 _LAYER_NAME = re.compile(r"(?:sha256:)?([0-9a-f]{64})(?:\.tar|\.tar\.gz|\.tgz)?")
 
 LayerProgress = Callable[[str, int, int], None]  # name or digest, bytes so far, bytes in all
+
+
+class KnownLayers:
+    """The images are looked through once, when first asked; `lease` keeps what is found."""
+
+    def __init__(self, images: ImageStore, content: ContentStore, lease: Lease) -> None:
+        self._images = images
+        self._content = content
+        self._lease = lease
+        self._blobs: dict[Digest, Digest] | None = None
+
+    def find(self, diff_id: Digest) -> Digest | None:
+        """The blob, compressed or not, that holds this layer here."""
+        if self._blobs is None:
+            self._blobs = {
+                diff_id: layer.digest
+                for image in self._images.list()
+                for diff_id, layer in zip(image.spec.rootfs.diff_ids, image.layers, strict=False)
+            }
+        digest = self._blobs.get(diff_id)
+        if digest is None:
+            return None
+        self._lease.add_content(digest)
+        return digest if self._content.has(digest) else None
 
 
 @dataclass(slots=True)

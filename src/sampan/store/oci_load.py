@@ -11,18 +11,18 @@ from collections.abc import Sequence
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tarstream import Readable
-from sampan.oci import image_config, mediatypes
+from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest, sha256_of
 from sampan.oci.platform import Platform, serves
 from sampan.oci.reference import Reference
 from sampan.store import load_index, oci_layout
+from sampan.store.compress import describe_layer
 from sampan.store.content import ContentStore, WrongDigest
 from sampan.store.decompress import decompressed
 from sampan.store.images import Image, ImageStore
-from sampan.store.known_layers import KnownLayers
 from sampan.store.leases import Leases
-from sampan.store.load_members import LayerProgress, MemberReader, Parts, digest_of
+from sampan.store.load_members import KnownLayers, LayerProgress, MemberReader, Parts, digest_of
 from sampan.store.load_published import PublishedImage, list_published
 from sampan.store.load_v1 import convert_images
 from sampan.store.oci_layout import InvalidArchive, SavedImage
@@ -205,7 +205,7 @@ class ImageLoader:
         if layer is None and name in parts.empty and diff_id == _NO_BYTES:
             layer = self._members.ingest_empty(parts)
         if layer is not None and layer.diff_id == diff_id:
-            return _descriptor(layer.digest, layer.size_bytes, str(layer.compression))
+            return describe_layer(layer.digest, layer.size_bytes, layer.compression)
         here = parts.known_layers.find(diff_id)
         if here is None and layer is not None:
             raise InvalidDiffId(index, expected=diff_id, found=layer.diff_id)
@@ -216,18 +216,6 @@ class ImageLoader:
         try:
             with self._content.open(digest) as blob:
                 compression, _ = decompressed(blob)
-            return _descriptor(digest, self._content.size(digest), str(compression))
+            return describe_layer(digest, self._content.size(digest), compression)
         except NotFound as error:
             raise InvalidArchive(f"layer {name!r} is missing") from error
-
-
-_MEDIA_TYPES = {
-    "plain": mediatypes.DOCKER_LAYER,
-    "gzip": mediatypes.DOCKER_LAYER_GZIP,
-    "zstd": mediatypes.OCI_LAYER_ZSTD,
-}
-
-
-def _descriptor(digest: Digest, size_bytes: int, compression: str) -> Descriptor:
-    media_type = _MEDIA_TYPES.get(compression, mediatypes.DOCKER_LAYER)
-    return Descriptor(mediaType=media_type, digest=digest, size=size_bytes)

@@ -6,22 +6,20 @@ the config: an image can't get layers that its id doesn't vouch for.
 """
 
 import threading
-from collections.abc import Callable, Iterator, MutableMapping, Sequence
+from collections.abc import MutableMapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from weakref import WeakValueDictionary
 
-from sampan.errors import InvalidArgument
+from sampan.errors import DataLoss, InvalidArgument
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import ChainId, Digest, chain_ids
 from sampan.store.apply import extract
 from sampan.store.content import ContentStore
-from sampan.store.ingest import IngestedLayer, WrongDiffId
+from sampan.store.ingest import IngestedLayer
 from sampan.store.leases import Lease
 from sampan.store.snapshots import Snapshotter, StagedLayer, Usage
 
 PARALLEL = 2  # decompression is bound by processors, writing by the disk
-
-LayerProgress = Callable[[Descriptor, int], None]
 
 
 class LayersMismatch(InvalidArgument):
@@ -38,7 +36,7 @@ class Unpacker:
     def __init__(self, content: ContentStore, snapshotter: Snapshotter) -> None:
         self._content = content
         self._snapshotter = snapshotter
-        self._locks: dict[ChainId, tuple[threading.Lock, int]] = {}
+        self._locks: WeakValueDictionary[ChainId, threading.Lock] = WeakValueDictionary()
         self._locks_lock = threading.Lock()
 
     def ensure_unpacked(
@@ -48,7 +46,6 @@ class Unpacker:
         *,
         lease: Lease,
         staged: MutableMapping[Digest, IngestedLayer] | None = None,
-        on_progress: LayerProgress | None = None,
     ) -> Usage:
         """Make sure that every layer of the stack is a committed snapshot; its total usage.
 
@@ -64,10 +61,10 @@ class Unpacker:
             lease.add_snapshot(name)
         first = self._first_missing(chain)
         if first < len(chain):
-            with self._locked(chain[first]):
-                self._unpack_missing(
-                    diff_ids, layers, {} if staged is None else staged, on_progress
-                )
+            with self._locks_lock:
+                lock = self._locks.setdefault(chain[first], threading.Lock())
+            with lock:
+                self._unpack_missing(diff_ids, layers, {} if staged is None else staged)
         return self._snapshotter.chain_usage(chain[-1])
 
     def _first_missing(self, chain: Sequence[ChainId]) -> int:
@@ -82,7 +79,6 @@ class Unpacker:
         diff_ids: Sequence[Digest],
         layers: Sequence[Descriptor],
         staged: MutableMapping[Digest, IngestedLayer],
-        on_progress: LayerProgress | None,
     ) -> None:
         chain = chain_ids(diff_ids)
         first = self._first_missing(chain)
@@ -95,9 +91,7 @@ class Unpacker:
             if there is not None:
                 found = StagedLayer(there.stage, chain[index], parent, there.usage)
             else:
-                found = self._stage(
-                    layers[index], diff_ids[index], chain[index], parent, on_progress
-                )
+                found = self._stage(layers[index], diff_ids[index], chain[index], parent)
             own.append(found)
             ready[index] = found
 
@@ -112,44 +106,20 @@ class Unpacker:
             raise
 
     def _stage(
-        self,
-        layer: Descriptor,
-        diff_id: Digest,
-        name: ChainId,
-        parent: ChainId | None,
-        on_progress: LayerProgress | None,
+        self, layer: Descriptor, diff_id: Digest, name: ChainId, parent: ChainId | None
     ) -> StagedLayer:
-        def report(done: int) -> None:
-            if on_progress is not None:
-                on_progress(layer, done)
 
         stage = self._snapshotter.stage()
         try:
             with self._content.open(layer.digest) as blob:
-                found = extract(blob, stage.path, on_progress=report)
-            _check(expected=diff_id, found=found.diff_id)
+                found = extract(blob, stage.path)
+            _check_diff_id(found.diff_id, diff_id)
         except BaseException:
             self._snapshotter.drop_stage(stage)
             raise
         return StagedLayer(stage, name, parent, Usage(found.size_bytes, found.inodes))
 
-    @contextmanager
-    def _locked(self, name: ChainId) -> Iterator[None]:
-        with self._locks_lock:
-            lock, users = self._locks.get(name, (threading.Lock(), 0))
-            self._locks[name] = (lock, users + 1)
-        try:
-            with lock:
-                yield
-        finally:
-            with self._locks_lock:
-                lock, users = self._locks[name]
-                if users == 1:
-                    del self._locks[name]
-                else:
-                    self._locks[name] = (lock, users - 1)
 
-
-def _check(*, expected: Digest, found: Digest) -> None:
+def _check_diff_id(found: Digest | None, expected: Digest) -> None:
     if found != expected:
-        raise WrongDiffId(expected=expected, found=found)
+        raise DataLoss(f"layer has diff id {found}, expected {expected}")

@@ -23,8 +23,7 @@ from sampan.lib.atomicfile import fsync_dir, write_atomic
 from sampan.lib.bridge import Readable, Writable
 from sampan.linux.sync import syncfs
 from sampan.store.removal import remove_tree
-from sampan.volumes.arrival import read_tree
-from sampan.volumes.departure import Departure
+from sampan.volumes.departure import Departure, read_tree
 from sampan.volumes.store import VolumeStore
 
 FOLDER = ".moving"

@@ -21,12 +21,15 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from sampan.errors import DataLoss
 from sampan.lib.fileentry import entry_of, kind_of
 from sampan.lib.tarsparse import MAX_RUNS
-from sampan.lib.tarstream import Entry, Kind
+from sampan.lib.tarstream import Entry, Kind, Readable, TarReader
 from sampan.lib.tarwriter import TarWriter, Writable
 from sampan.linux.beneath import open_beneath
 from sampan.linux.sync import write_back
+from sampan.store.directories import Directories
+from sampan.store.extractor import Extractor, clean_parts
 
 ROOT = "."
 SETTLED_NS = 1_500_000_000  # times of files move in steps of some milliseconds, seconds at worst
@@ -198,3 +201,51 @@ def _runs(descriptor: int, found: os.stat_result) -> tuple[tuple[int, int], ...]
     if not runs or sum(runs[-1]) < found.st_size:
         runs.append((found.st_size, 0))  # so GNU tar knows where the file ends
     return tuple(runs) if len(runs) <= MAX_RUNS else None
+
+
+class BrokenOff(DataLoss):
+    def __init__(self) -> None:
+        super().__init__("the volume's content didn't come to its end")
+
+
+def read_tree(source: Readable, target: Path, before: Path | None) -> None:
+    """Fill the empty directory `target`. Raises BrokenOff, CorruptTar, InvalidArgument, OSError."""
+    own: Entry | None = None
+    earlier = None if before is None else Directories(before, layer=False, keep=True)
+    try:
+        with Extractor(target, layer=False, keep_overlay_marks=True) as extractor:
+            reader = TarReader(source)
+            for entry in reader:
+                if entry.name.rstrip("/") == ROOT:
+                    own = entry
+                elif entry.kind is Kind.HARD_LINK and not entry.link:
+                    _share(extractor, entry.name, earlier)
+                else:
+                    extractor.add(entry, reader)
+            extractor.finish()
+    finally:
+        if earlier is not None:
+            earlier.close()
+    if own is None:
+        raise BrokenOff
+    _dress(target, own)
+
+
+def _share(extractor: Extractor, name: str, earlier: Directories | None) -> None:
+    if earlier is None:
+        raise BrokenOff
+    earlier.trim()
+    extractor.share(name, earlier.open(clean_parts(name)[:-1], create=False))
+
+
+def _dress(target: Path, own: Entry) -> None:
+    """The tree's own directory takes owner, mode and times of the other."""
+    held = os.open(target, _DIRECTORY)
+    try:
+        os.fchown(held, own.uid, own.gid)
+        os.fchmod(held, stat.S_IMODE(own.mode))
+        for key, value in own.xattrs.items():
+            os.setxattr(held, key, value)
+        os.utime(held, ns=(own.mtime_ns, own.mtime_ns))
+    finally:
+        os.close(held)

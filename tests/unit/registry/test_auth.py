@@ -5,7 +5,7 @@ from aiohttp import web
 from registry_double import RegistryDouble
 
 from sampan.errors import InvalidArgument
-from sampan.registry import retries
+from sampan.registry import failures
 from sampan.registry.auth import Authorizer, Challenge, parse_challenges
 from sampan.registry.failures import ErrorAnswer, NoBasicCredentials
 from sampan.registry.keychain import ANONYMOUS, Credentials
@@ -84,7 +84,7 @@ def test_token_is_kept_until_it_expires_and_shared_by_concurrent_requests():
 
 
 def test_a_token_server_may_be_busy_for_a_moment(monkeypatch):
-    monkeypatch.setattr(retries, "PAUSE_S", 0.0)
+    monkeypatch.setattr(failures, "PAUSE_S", 0.0)
     answers = [503, 429, 200]
 
     async def busy(request):

@@ -7,7 +7,7 @@ from aiohttp import web
 from registry_double import RegistryDouble
 
 from sampan.oci.reference import parse_reference
-from sampan.registry import client, retries, transport
+from sampan.registry import client, failures, transport
 from sampan.registry.client import PULL, Discovered, Registries
 from sampan.registry.failures import (
     ErrorAnswer,
@@ -22,7 +22,7 @@ from sampan.registry.transport import Transport
 
 @pytest.fixture(autouse=True)
 def _no_pauses(monkeypatch):
-    monkeypatch.setattr(retries, "PAUSE_S", 0.0)
+    monkeypatch.setattr(failures, "PAUSE_S", 0.0)
 
 
 def run(handler, use, *, settings=None, credentials=ANONYMOUS):

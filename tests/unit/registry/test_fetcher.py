@@ -8,7 +8,7 @@ from registry_double import RegistryDouble
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of
 from sampan.oci.reference import parse_reference
-from sampan.registry import retries
+from sampan.registry import failures
 from sampan.registry.client import PULL, Registries
 from sampan.registry.failures import BlobCorrupt, ErrorAnswer, Unreachable
 from sampan.registry.fetcher import stream_blob
@@ -20,7 +20,7 @@ DATA = os.urandom(300_000)
 
 @pytest.fixture(autouse=True)
 def _no_pauses(monkeypatch):
-    monkeypatch.setattr(retries, "PAUSE_S", 0.0)
+    monkeypatch.setattr(failures, "PAUSE_S", 0.0)
 
 
 def fetch(handler, *, descriptor=None, start=0):

@@ -8,7 +8,7 @@ from registry_double import RegistryDouble
 from sampan.lib.workers import Workers
 from sampan.oci.digest import sha256_of
 from sampan.oci.reference import parse_reference
-from sampan.registry import retries
+from sampan.registry import failures
 from sampan.registry.client import PUSH, Registries
 from sampan.registry.failures import ErrorAnswer
 from sampan.registry.keychain import Credentials
@@ -21,7 +21,7 @@ DIGEST = sha256_of(DATA)
 
 @pytest.fixture(autouse=True)
 def _no_pauses(monkeypatch):
-    monkeypatch.setattr(retries, "PAUSE_S", 0.0)
+    monkeypatch.setattr(failures, "PAUSE_S", 0.0)
 
 
 def with_pusher(handler, use):

@@ -12,7 +12,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of
 from sampan.oci.mediatypes import OCI_INDEX, OCI_MANIFEST
 from sampan.oci.reference import parse_reference
-from sampan.registry import retries
+from sampan.registry import failures
 from sampan.registry.client import PUSH, Registries
 from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.referrers import add_referrers, list_referrers
@@ -33,7 +33,7 @@ def answer(entries):
 
 @pytest.fixture(autouse=True)
 def _no_pauses(monkeypatch):
-    monkeypatch.setattr(retries, "PAUSE_S", 0.0)
+    monkeypatch.setattr(failures, "PAUSE_S", 0.0)
 
 
 def ask(handler, use):

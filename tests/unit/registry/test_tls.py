@@ -17,11 +17,11 @@ from sampan.errors import InvalidArgument
 from sampan.lib.proxies import Proxies
 from sampan.oci.reference import parse_reference
 from sampan.registry import transport
-from sampan.registry.addresses import GuardedResolver
 from sampan.registry.client import PULL, Registries
 from sampan.registry.failures import Unreachable
 from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.settings import RegistrySettings
+from sampan.registry.transport import GuardedResolver
 
 NAME = "reg.example"  # found at 127.0.0.1, but not a name of loopback
 

@@ -18,14 +18,6 @@ def test_the_diff_id_is_of_the_plain_bytes_to_the_end_of_the_stream(tmp_path, ma
         assert (found.diff_id, found.size_bytes, found.inodes) == (expected, 1000, 1)
 
 
-def test_progress_counts_compressed_bytes(tmp_path, make_tar):
-    data = gzip.compress(make_tar({"a": bytes(1_000_000)}))
-    seen = []
-    extract(io.BytesIO(data), tmp_path, on_progress=seen.append)
-    assert seen[-1] == len(data)
-    assert seen == sorted(seen)
-
-
 @pytest.mark.parametrize("cut", [100, 3000])
 def test_truncated_layers_are_refused(tmp_path, make_tar, cut):
     plain = make_tar({"a": bytes(5000)})

@@ -4,7 +4,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from sampan.store.commits import SharedCommits
+from sampan.store.metadata import SharedCommits
 
 PUT = "INSERT INTO things VALUES (?)"
 

@@ -90,17 +90,6 @@ def test_a_wrong_digest_or_size_leaves_nothing(store, make_tar, wrong):
 
 
 @pytest.mark.usefixtures("nothing_left")
-def test_a_wrong_diff_id_leaves_no_stage(store, make_tar):
-    with (
-        store.leases.hold() as lease,
-        LayerIngest(store.content, store.snapshotter, lease) as ingest,
-    ):
-        ingest.write(make_tar({"a": b"x"}))
-        with pytest.raises(DataLoss, match="diff id"):
-            ingest.finish(expected_diff_id=sha256_of(b""))
-
-
-@pytest.mark.usefixtures("nothing_left")
 def test_a_failed_layer_does_not_block_who_goes_on_writing(store):
     with (
         store.leases.hold() as lease,

@@ -94,10 +94,3 @@ def test_many_callers_of_one_chain_make_one(store, put, make_tar, tmp_path):
         thread.join()
     assert not failures
     assert len(os.listdir(tmp_path / "snapshots")) == 5
-
-
-def test_progress_names_the_layer(unpack, put, make_tar):
-    layer, diff_id = put(make_tar({"a": bytes(1000)}))
-    seen = []
-    unpack([diff_id], [layer], on_progress=lambda which, done: seen.append((which, done)))
-    assert seen[-1] == (layer, layer.size)

@@ -8,8 +8,7 @@ import subprocess
 import pytest
 
 from sampan.volumes import departure
-from sampan.volumes.arrival import BrokenOff, read_tree
-from sampan.volumes.departure import Departure
+from sampan.volumes.departure import BrokenOff, Departure, read_tree
 
 
 @pytest.fixture(autouse=True)

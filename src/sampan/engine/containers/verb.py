@@ -4,6 +4,7 @@ from typing import TypedDict
 
 from sampan.engine.containers.live import Background, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
+from sampan.engine.containers.record import Container, event_attributes
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
 from sampan.lib.dataclass import dataclass
@@ -29,3 +30,9 @@ class ContainerVerb:
     paths: ContainerPaths
     events: EventLog
     workers: Workers
+
+    def publish(self, container: Container | None, action: str, **extra: str) -> None:
+        """Publish an event of the container; nothing for None, a container that was removed."""
+        if container is not None:
+            attributes = event_attributes(container, **extra)
+            self.events.publish("container", action, container.id, attributes)

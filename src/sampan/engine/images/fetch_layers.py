@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack
 from enum import StrEnum
 
-from sampan.engine.images.ingesting import layer_ingest
+from sampan.engine.images.new_layer import layer_ingest
 from sampan.engine.images.reporting import StorageFailed
 from sampan.errors import DataLoss, InvalidArgument, SampanError
 from sampan.lib.dataclass import dataclass

@@ -5,12 +5,13 @@ only steps of builds (`all` shows those too). An image for several platforms is 
 sizes of all that are here. A `reference` filter also narrows the names shown. Newest first.
 """
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache
 
 import msgspec
 
-from sampan.engine.images import pattern
 from sampan.engine.images.layers import chains_of, layer_size
 from sampan.engine.images.platforms import PlatformViews
 from sampan.engine.images.steps import BuildSteps
@@ -18,9 +19,10 @@ from sampan.engine.images.users import ImageUsers
 from sampan.errors import InvalidArgument
 from sampan.lib import gotime
 from sampan.lib.dataclass import dataclass, replace
+from sampan.lib.globbing import STAR, Matcher, match_parts
 from sampan.lib.workers import Workers
 from sampan.oci.digest import ChainId, Digest
-from sampan.oci.reference import Reference
+from sampan.oci.reference import DEFAULT_DOMAIN, Reference
 from sampan.store.images import Image, ImageStore
 from sampan.store.images import Named as StoredName
 from sampan.store.snapshots import Snapshotter
@@ -70,12 +72,12 @@ class ImageListing:
         if shared_size:
             shared = await self.workers.run(self._shared_sizes, [item.image for item in named])
             summaries = [
-                _replace(summary, SharedSize=shared[item.image.id])
+                msgspec.structs.replace(summary, SharedSize=shared[item.image.id])
                 for summary, item in zip(summaries, named, strict=True)
             ]
         if containers:
             summaries = [
-                _replace(summary, Containers=self._count_users(item))
+                msgspec.structs.replace(summary, Containers=self._count_users(item))
                 for summary, item in zip(summaries, named, strict=True)
             ]
         if manifests:
@@ -95,7 +97,7 @@ class ImageListing:
         ]
 
     def _list(self, all_: bool, filters: Filters) -> tuple[Summaries, Shown]:
-        keep = self._predicate(filters)
+        keep = compile_filters(self.images, filters)
         everything = self.images.list()
         names = self.images.all_references(), self.images.all_digests()
         companions = self.images.tops.companions()
@@ -120,22 +122,6 @@ class ImageListing:
         ]
         return [summarise(item) for item in named], named
 
-    def _predicate(self, filters: Filters) -> Callable[[Image], bool]:
-        older = [self.images.resolve(text).created_ns for text in filters.get("before")]
-        newer = [self.images.resolve(text).created_ns for text in filters.get("since")]
-        older += [parse_until(text) for text in filters.get("until")]
-
-        def keep(image: Image) -> bool:
-            labels = image.spec.config.Labels or {}
-            return (
-                all(image.created_ns < limit for limit in older)
-                and all(image.created_ns > limit for limit in newer)
-                and filters.match_labels(labels)
-                and filters.match_no_labels(labels)
-            )
-
-        return keep
-
     def _shared_sizes(self, images: Iterable[Image]) -> dict[Digest, int]:
         """For each image the bytes of its layers that other images have too."""
         users: Counter[ChainId] = Counter()
@@ -148,13 +134,26 @@ class ImageListing:
         }
 
 
+def compile_filters(images: ImageStore, filters: Filters) -> Callable[[Image], bool]:
+    """Return a test of the filters on age and labels. Blocks for `before` and `since`."""
+    older = [images.resolve(text).created_ns for text in filters.get("before")]
+    newer = [images.resolve(text).created_ns for text in filters.get("since")]
+    older += [parse_until(text) for text in filters.get("until")]
+    return lambda image: (
+        all(image.created_ns < limit for limit in older)
+        and all(image.created_ns > limit for limit in newer)
+        and filters.match_labels(image.spec.config.Labels or {})
+        and filters.match_no_labels(image.spec.config.Labels or {})
+    )
+
+
 def _with_names(image: Image, tagged: Names, known: Names, filters: Filters) -> Named | None:
     """None when the filters on names leave the image out."""
     patterns = filters.get("reference")
     references, digests = tagged.get(image.id, []), known.get(image.id, [])
     if patterns:
-        references = [r for r in references if any(pattern.matches(p, r) for p in patterns)]
-        digests = [r for r in digests if any(pattern.matches(p, r) for p in patterns)]
+        references = [r for r in references if any(matches_pattern(p, r) for p in patterns)]
+        digests = [r for r in digests if any(matches_pattern(p, r) for p in patterns)]
         if not references and not digests:
             return None
     if "dangling" in filters:
@@ -193,5 +192,67 @@ def _show_manifests(
     return msgspec.structs.replace(summary, Descriptor=top, Manifests=manifests, Size=size_bytes)
 
 
-def _replace(summary: ImageSummary, **changes: int) -> ImageSummary:
-    return msgspec.structs.replace(summary, **changes)
+class BadPattern(InvalidArgument):
+    def __init__(self) -> None:
+        super().__init__("syntax error in pattern")
+
+
+def matches_pattern(pattern: str, reference: Reference) -> bool:
+    """Against the familiar name with its tag or digest, or without. Raises BadPattern.
+
+    Who writes docker.io/ means the whole name.
+    """
+    names = [reference.familiar, reference.familiar_name]
+    if pattern.startswith(f"{DEFAULT_DOMAIN}/"):
+        names = [str(reference), reference.name]
+    return any(map(_compile(pattern), names))
+
+
+@lru_cache(maxsize=64)
+def _compile(pattern: str) -> Matcher:
+    parts: list[str] = []
+    position = 0
+    while position < len(pattern):
+        character = pattern[position]
+        position += 1
+        if character == "*":
+            parts.append(STAR)
+        elif character == "?":
+            parts.append("[^/]")
+        elif character == "[":
+            text, position = _character_class(pattern, position)
+            parts.append(text)
+        elif character == "\\":
+            if position == len(pattern):
+                raise BadPattern
+            parts.append(re.escape(pattern[position]))
+            position += 1
+        else:
+            parts.append(re.escape(character))
+    return match_parts(parts)
+
+
+def _character_class(pattern: str, position: int) -> tuple[str, int]:
+    """From behind the `[`: the regular expression, and the place behind the `]`."""
+    negated = pattern[position : position + 1] == "^"
+    position += negated
+    ranges: list[str] = []
+    while not (ranges and pattern[position : position + 1] == "]"):
+        low, position = _member(pattern, position)
+        high = low
+        if pattern[position : position + 1] == "-":
+            high, position = _member(pattern, position + 1)
+        if high < low:
+            raise BadPattern
+        ranges.append(f"{re.escape(low)}-{re.escape(high)}")
+    return f"[{'^' if negated else ''}{''.join(ranges)}]", position + 1
+
+
+def _member(pattern: str, position: int) -> tuple[str, int]:
+    if pattern[position : position + 1] in {"", "-", "]"}:
+        raise BadPattern
+    if pattern[position] == "\\":
+        position += 1
+        if position == len(pattern):
+            raise BadPattern
+    return pattern[position], position + 1

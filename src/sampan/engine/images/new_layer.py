@@ -1,30 +1,53 @@
 """One more layer on top of an image, from a tar that arrives or is written: import and commit."""
 
+import asyncio
 from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from functools import partial
 
 import msgspec
 
-from sampan.engine.images.ingesting import layer_ingest
 from sampan.lib.bridge import Readable, consumed
 from sampan.lib.dataclass import dataclass
 from sampan.lib.tarstream import CHUNK, Bytes
 from sampan.lib.workers import Workers
-from sampan.oci import mediatypes
-from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import ChainId, chain_ids
+from sampan.oci.digest import ChainId, Digest, chain_ids
 from sampan.oci.image_config import History, ImageSpec, RootFS, encode
+from sampan.registry.failures import ErrorAnswer, Unreachable
+from sampan.store.compress import describe_layer
 from sampan.store.content import ContentStore
-from sampan.store.decompress import Compression
 from sampan.store.images import Image, ImageStore
 from sampan.store.ingest import IngestedLayer, LayerIngest
 from sampan.store.leases import Lease, Leases
 from sampan.store.snapshots import Snapshotter
 
-_MEDIA_TYPES = {
-    Compression.GZIP: mediatypes.DOCKER_LAYER_GZIP,
-    Compression.ZSTD: mediatypes.OCI_LAYER_ZSTD,
-}
+
+@asynccontextmanager
+async def layer_ingest(
+    workers: Workers,
+    content: ContentStore,
+    snapshots: Snapshotter,
+    lease: Lease,
+    *,
+    resume: tuple[Digest, int] | None = None,
+) -> AsyncIterator[LayerIngest]:
+    """The block ends with `finish`, whose layer is then the caller's, or by an exception."""
+    begun: list[LayerIngest] = []
+
+    def begin() -> None:
+        begun.append(LayerIngest(content, snapshots, lease, resume))
+
+    try:
+        await workers.run(begin)
+        yield begun[0]
+    except (asyncio.CancelledError, ErrorAnswer, Unreachable):
+        for ingest in begun:
+            await workers.run(ingest.suspend)
+        raise
+    except BaseException:
+        for ingest in begun:
+            await workers.run(ingest.discard)
+        raise
 
 
 class _Out:
@@ -101,11 +124,7 @@ class LayerAdder:
             self.snapshots.commit_stage(layer.stage, chains[-1], under, layer.usage)
         finally:
             self.snapshots.drop_stage(layer.stage)
-        blob = Descriptor(
-            mediaType=_MEDIA_TYPES.get(layer.compression, mediatypes.DOCKER_LAYER),
-            digest=layer.digest,
-            size=layer.size_bytes,
-        )
+        blob = describe_layer(layer.digest, layer.size_bytes, layer.compression)
         history = (*(parent.spec.history if parent is not None else ()), entry)
         complete = msgspec.structs.replace(spec, rootfs=RootFS(diff_ids=diff_ids), history=history)
         return self.images.add(

@@ -8,8 +8,7 @@ used when the registry gave the same bytes. Later pulls of name@digest know it.
 
 import hashlib
 
-from sampan.engine.images.progress import status
-from sampan.engine.images.reporting import Report, StorageFailed
+from sampan.engine.images.reporting import Report, StorageFailed, status
 from sampan.errors import DataLoss
 from sampan.lib.bridge import Readable, consumed
 from sampan.lib.dataclass import dataclass

@@ -3,25 +3,22 @@
 Steps of builds stay as long as the build cache has them: `builder prune` is for these.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from sampan.engine.images.events import ImageEvents
-from sampan.engine.images.listing import parse_until
+from sampan.engine.images.listing import compile_filters
 from sampan.engine.images.remove import ImageRemover, Removal
 from sampan.engine.images.steps import BuildSteps
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import Conflict, NotFound
 from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import Workers
-from sampan.oci.reference import parse_reference
 from sampan.store.images import Image, ImageStore
 from sampan.wire.filters import Filters
 from sampan.wire.images import ImagesPruned
 
 FILTERS = ("dangling", "label", "label!", "until")
-AT_ONCE = (
-    32  # images that one commit removes: it must fit into the log's reserve, as in store/gc.py
-)
+AT_ONCE = 32  # images in one commit: it must fit into the log's reserve, as in store/gc.py
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -38,7 +35,7 @@ class ImagePruner:
         filters = filters or Filters()
         filters.check_keys(FILTERS)
         dangling = filters.boolean("dangling", default=True)
-        keep = _predicate(filters)
+        keep = compile_filters(self.images, filters)
         total = Removal()
         cached = await self.workers.run(lambda: self.steps.cached(self.images.list()))
         before = -1
@@ -61,13 +58,12 @@ class ImagePruner:
             images = images[1:]
 
     def _names_to_remove(self, image: Image, dangling: bool) -> list[str]:
-        digests = [parse_reference(text) for text in self.images.digests(image.id)]
-        references = [*self.images.references(image.id), *digests]
+        references = self.images.list_names(image.id)
         if dangling and any(reference.tag is not None for reference in references):
             return []
         if not references:
             return [] if self.images.children(image.id) else [image.id]
-        return [str(reference) for reference in sorted(references, key=str)]
+        return [str(reference) for reference in references]
 
     async def _remove(self, name: str, total: Removal) -> None:
         try:
@@ -76,17 +72,3 @@ class ImagePruner:
             return
         total.records += removal.records
         total.freed_bytes += removal.freed_bytes
-
-
-def _predicate(filters: Filters) -> Callable[[Image], bool]:
-    limits = [parse_until(text) for text in filters.get("until")]
-
-    def keep(image: Image) -> bool:
-        labels = image.spec.config.Labels or {}
-        return (
-            all(image.created_ns < limit for limit in limits)
-            and filters.match_labels(labels)
-            and filters.match_no_labels(labels)
-        )
-
-    return keep

@@ -19,9 +19,15 @@ from sampan.engine.images.concurrently import concurrently
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.fetch_layers import FetchedLayer, LayerFetcher, LayerState, Phase
 from sampan.engine.images.layers import LayersHere
-from sampan.engine.images.progress import heading, status
 from sampan.engine.images.proving import LayersMismatch, Prover
-from sampan.engine.images.reporting import Bars, Report, StorageFailed, read_progress
+from sampan.engine.images.reporting import (
+    Bars,
+    Report,
+    StorageFailed,
+    heading,
+    read_progress,
+    status,
+)
 from sampan.errors import Denied, Unsupported
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short

@@ -12,12 +12,10 @@ from contextlib import aclosing
 import msgspec
 
 from sampan.engine.images.events import ImageEvents
-from sampan.engine.images.origins import NowhereElse, Origins
-from sampan.engine.images.progress import aux, status
 from sampan.engine.images.push_new import NewPusher
-from sampan.engine.images.push_published import PublishedPusher
+from sampan.engine.images.push_published import NowhereElse, Origins, PublishedPusher
 from sampan.engine.images.pushed_blobs import PushedBlobs
-from sampan.engine.images.reporting import Report, StorageFailed, read_progress
+from sampan.engine.images.reporting import Report, StorageFailed, aux, read_progress, status
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.dataclass import dataclass
 from sampan.lib.workers import Workers

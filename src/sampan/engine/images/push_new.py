@@ -11,10 +11,9 @@ import asyncio
 import msgspec
 
 from sampan.engine.images.concurrently import concurrently
-from sampan.engine.images.progress import status
 from sampan.engine.images.push_layers import LayerPusher
 from sampan.engine.images.pushed_blobs import PushedBlobs
-from sampan.engine.images.reporting import Bars, Report
+from sampan.engine.images.reporting import Bars, Report, status
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
 from sampan.lib.workers import Workers

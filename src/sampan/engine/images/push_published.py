@@ -8,14 +8,13 @@ NowhereElse when something of it can't be had.
 """
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from contextlib import suppress
 
 from sampan.engine.images.concurrently import concurrently
-from sampan.engine.images.origins import NowhereElse, Origins
-from sampan.engine.images.progress import status
 from sampan.engine.images.pushed_blobs import PushedBlobs
-from sampan.engine.images.reporting import Bars, Report
-from sampan.errors import NotFound
+from sampan.engine.images.reporting import Bars, Report, status
+from sampan.errors import NotFound, SampanError
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import short
 from sampan.lib.workers import Workers
@@ -23,13 +22,69 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.manifest import Index, Manifest, parse_manifest
 from sampan.oci.reference import Reference
+from sampan.registry.client import PULL, Registries, Repository
 from sampan.registry.fetcher import stream_blob
+from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.pusher import BlobPusher, Progress
+from sampan.registry.resolver import fetch_manifest
 from sampan.store.compress import compress
 from sampan.store.content import ContentStore
 from sampan.store.image_records import LocalLayer
 from sampan.store.images import ImageStore, NoSuchImage
 from sampan.store.leases import Lease
+
+
+class NowhereElse(NotFound):
+    def __init__(self, digest: Digest) -> None:
+        super().__init__(f"{digest} isn't here, and no repository that had it gives it")
+
+
+class Origins:
+    """For one push to `target`, whose registry alone gets the credentials."""
+
+    def __init__(
+        self,
+        registries: Registries,
+        known: Sequence[Reference],
+        target: Reference,
+        credentials: Credentials,
+    ) -> None:
+        self._registries = registries
+        self._neighbours = [one for one in known if one.domain == target.domain]
+        self._others = [one for one in known if one.domain != target.domain]
+        self._target = target
+        self._credentials = credentials
+
+    @property
+    def mountable(self) -> list[str]:
+        """Paths of the other repositories at the registry of the target."""
+        return [one.path for one in self._neighbours if one.name != self._target.name]
+
+    async def manifest(self, entry: Descriptor) -> bytes:
+        """Raises NowhereElse."""
+        async for repository in self._open(self._neighbours, self._credentials):
+            with suppress(SampanError):
+                return (await fetch_manifest(repository, entry.digest, expected=entry)).data
+        raise NowhereElse(entry.digest)
+
+    async def blob(self, digest: Digest) -> Repository:
+        """A repository that has it. Raises NowhereElse."""
+        for known, credentials in (
+            (self._neighbours, self._credentials),
+            (self._others, ANONYMOUS),
+        ):
+            async for repository in self._open(known, credentials):
+                with suppress(SampanError):
+                    async with repository.request("HEAD", f"blobs/{digest}"):
+                        return repository
+        raise NowhereElse(digest)
+
+    async def _open(
+        self, known: Iterable[Reference], credentials: Credentials
+    ) -> AsyncIterator[Repository]:
+        for one in known:
+            with suppress(SampanError):
+                yield await self._registries.repository(one, credentials, actions=PULL)
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)

@@ -17,7 +17,7 @@ from typing import Protocol
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.layers import chains_of, layer_size
 from sampan.engine.images.users import ImageUser, ImageUsers
-from sampan.errors import Conflict, InvalidArgument, NotFound
+from sampan.errors import Conflict, InvalidArgument
 from sampan.lib.dataclass import dataclass, field
 from sampan.lib.ids import short
 from sampan.lib.workers import Workers
@@ -73,24 +73,15 @@ class ReleasedLayers:
     size_bytes: int = 0
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class ImageRemover:
-    def __init__(
-        self,
-        *,
-        images: ImageStore,
-        snapshots: Snapshotter,
-        users: ImageUsers,
-        events: ImageEvents,
-        garbage: Garbage,
-        workers: Workers,
-    ) -> None:
-        self._images = images
-        self._snapshots = snapshots
-        self._users = users
-        self._events = events
-        self._garbage = garbage
-        self._workers = workers
-        self._lock = asyncio.Lock()
+    images: ImageStore
+    snapshots: Snapshotter
+    users: ImageUsers
+    events: ImageEvents
+    garbage: Garbage
+    workers: Workers
+    _lock: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
 
     async def remove(
         self,
@@ -111,7 +102,7 @@ class ImageRemover:
         removal = Removal()
         async with self._lock:
             for platform in platforms:  # all or none, as far as their names go
-                await self._workers.run(self._images.resolve, name, platform)
+                await self.workers.run(self.images.resolve, name, platform)
             for platform in platforms:
                 await self._remove_platform(name, platform, removal, force=force)
         await self.collect()
@@ -121,14 +112,14 @@ class ImageRemover:
         self, name: str, platform: Platform, removal: Removal, *, force: bool
     ) -> None:
         """The last one goes with the names."""
-        found = await self._workers.run(self._images.resolve_named, name, platform)
-        others = await self._workers.run(self._images.companions, found)
+        found = await self.workers.run(self.images.resolve_named, name, platform)
+        others = await self.workers.run(self.images.companions, found)
         if found.top is None or not others:
             more = await self._remove(name, force=force, no_prune=False)
             removal.records += more.records
             return
         self._check_containers(found.image.id, hard_only=force)
-        await self._workers.run(self._images.withdraw, found.top, found.image.id)
+        await self.workers.run(self.images.withdraw, found.top, found.image.id)
         await self._delete_nameless([found.image], removal, force=force)
 
     async def remove_quietly(self, name: str, *, force: bool, no_prune: bool) -> Removal:
@@ -144,8 +135,8 @@ class ImageRemover:
         """Remove those that no container uses, with one commit; `untagged`: only if they have no
         tag. Returns those from the first one on that has to be removed by its names."""
         async with self._lock:
-            free = [image for image in images if not self._users.users_of(image.id)]
-            done = await self._workers.run(self._clear, free, untagged=untagged)
+            free = [image for image in images if not self.users.users_of(image.id)]
+            done = await self.workers.run(self._clear, free, untagged=untagged)
             for image, (cleared, layers) in zip(free, done, strict=False):
                 for reference in cleared.names:
                     self._tell_untagged(image, reference, removal)
@@ -156,10 +147,10 @@ class ImageRemover:
     def _clear(
         self, images: Sequence[Image], *, untagged: bool
     ) -> list[tuple[Cleared, ReleasedLayers]]:
-        done = self._images.clear(images, untagged=untagged)
+        done = self.images.clear(images, untagged=untagged)
         if not any(cleared.is_removed for cleared in done):
             return [(cleared, ReleasedLayers()) for cleared in done]
-        tree = self._images.layer_tree()
+        tree = self.images.layer_tree()
         told = []
         for image, cleared in reversed(list(zip(images, done, strict=False))):
             released = ReleasedLayers()
@@ -171,11 +162,11 @@ class ImageRemover:
         return told[::-1]
 
     async def collect(self) -> None:
-        await self._workers.run(self._garbage.collect)
+        await self.workers.run(self.garbage.collect)
 
     async def _remove(self, name: str, *, force: bool, no_prune: bool) -> Removal:
-        found = await self._workers.run(self._images.resolve_named, name)
-        others = await self._workers.run(self._images.companions, found)
+        found = await self.workers.run(self.images.resolve_named, name)
+        others = await self.workers.run(self.images.companions, found)
         removal = await self._remove_found(name, found.image, others, force, no_prune)
         await self._delete_nameless(others, removal, force=force)
         return removal
@@ -185,14 +176,14 @@ class ImageRemover:
     ) -> None:
         """Other platforms of what was removed, unless they belong to something else as well."""
         for image in images:
-            if not await self._workers.run(self._images.tops.names, image.id):
+            if not await self.workers.run(self.images.tops.names, image.id):
                 await self._delete(image, removal, force=force, no_prune=True, quiet=True)
 
     async def _remove_found(
         self, name: str, image: Image, others: Sequence[Image], force: bool, no_prune: bool
     ) -> Removal:
         removal = Removal()
-        by_name = await self._workers.run(self._is_name, name)
+        by_name = await self.workers.run(self._is_name, name)
         names = await self._names(image)
         if by_name:
             if not force and _one_repository(names):
@@ -219,57 +210,49 @@ class ImageRemover:
         except ImageInUse:
             if not quiet:
                 raise
-            await self._workers.run(self._images.release, image.id)
+            await self.workers.run(self.images.release, image.id)
             return
         for reference in names:
             await self._untag(image, reference, removal)
         await self._forget(image, removal)
-        parent = await self._workers.run(self._parent, image)
+        parent = await self.workers.run(self.images.find_parent, image)
         if parent is not None and not no_prune and not await self._names(parent):
             await self._delete(parent, removal, force=False, no_prune=False, quiet=True)
 
-    async def _check(self, image: Image, names: list[Reference], *, force: bool) -> None:
+    async def _check(self, image: Image, names: Sequence[Reference], *, force: bool) -> None:
         await self._check_children(image)
         self._check_containers(image.id, hard_only=True)
         if names and not force:
             raise ImageInUse(
-                image=image.id,
-                hard=False,
-                reason="image is referenced in multiple repositories",
+                image=image.id, hard=False, reason="image is referenced in multiple repositories"
             )
         self._check_containers(image.id, hard_only=force)
 
     async def _forget(self, image: Image, removal: Removal) -> None:
         """The commit point; what only this image used is garbage from here on."""
-        self._tell_deleted(image, await self._workers.run(self._forget_image, image), removal)
+        self._tell_deleted(image, await self.workers.run(self._forget_image, image), removal)
 
     def _tell_deleted(self, image: Image, layers: ReleasedLayers, removal: Removal) -> None:
-        self._events.deleted(image.id)
+        self.events.deleted(image.id)
         removal.records.append(DeleteItem(Deleted=image.id))
         removal.records += [DeleteItem(Deleted=chain) for chain in layers.chains]
         removal.freed_bytes += layers.size_bytes
 
     def _forget_image(self, image: Image) -> ReleasedLayers:
-        self._images.remove(image.id)
-        return self._released(image, self._images.count_shared_layers(image.spec))
+        self.images.remove(image.id)
+        return self._released(image, self.images.count_shared_layers(image.spec))
 
     def _released(self, image: Image, shared: int) -> ReleasedLayers:
         """All layers but the lowest ones, which other images have as well."""
         chains = chains_of(image.spec)[shared:][::-1]
-        return ReleasedLayers(chains, sum(layer_size(self._snapshots, one) for one in chains))
+        return ReleasedLayers(chains, sum(layer_size(self.snapshots, one) for one in chains))
 
     def _is_name(self, text: str) -> bool:
         """Names win over ids that begin like them."""
         try:
-            return self._images.find(parse_reference(text)) is not None
+            return self.images.find(parse_reference(text)) is not None
         except (InvalidReference, IdentifierAsName):
             return False
-
-    def _parent(self, image: Image) -> Image | None:
-        try:
-            return None if image.parent is None else self._images.get(image.parent)
-        except NotFound:
-            return None
 
     async def _untag_with_digests(
         self, image: Image, reference: Reference, removal: Removal
@@ -282,36 +265,28 @@ class ImageRemover:
                 await self._untag(image, other, removal)
 
     async def _untag(self, image: Image, reference: Reference, removal: Removal) -> None:
-        await self._workers.run(self._images.untag, reference)
+        await self.workers.run(self.images.untag, reference)
         self._tell_untagged(image, reference, removal)
 
     def _tell_untagged(self, image: Image, reference: Reference, removal: Removal) -> None:
-        self._events.named("untag", image, image.id)
+        self.events.named("untag", image, image.id)
         removal.records.append(DeleteItem(Untagged=reference.familiar))
 
-    async def _names(self, image: Image) -> list[Reference]:
+    async def _names(self, image: Image) -> Sequence[Reference]:
         """Tags and digests, sorted."""
-        return await self._workers.run(self._all_names, image.id)
-
-    def _all_names(self, identifier: Digest) -> list[Reference]:
-        digests = [parse_reference(text) for text in self._images.digests(identifier)]
-        return sorted([*self._images.references(identifier), *digests], key=str)
+        return await self.workers.run(self.images.list_names, image.id)
 
     def _check_reference(self, name: str, images: Iterable[Image]) -> None:
         for image in images:
-            for user in self._users.users_of(image.id):
+            for user in self.users.users_of(image.id):
                 raise ReferenceInUse(name=name, container_id=user.container_id, image=image.id)
 
     async def _check_children(self, image: Image) -> None:
-        if await self._workers.run(self._images.children, image.id):
-            raise ImageInUse(
-                image=image.id,
-                hard=True,
-                reason="image has dependent child images",
-            )
+        if await self.workers.run(self.images.children, image.id):
+            raise ImageInUse(image=image.id, hard=True, reason="image has dependent child images")
 
     def _check_containers(self, image: Digest, *, hard_only: bool) -> None:
-        users = self._users.users_of(image)
+        users = self.users.users_of(image)
         if user := _first(users, running=True):
             raise _used(image, user, hard=True)
         if not hard_only and (user := _first(users, running=False)):

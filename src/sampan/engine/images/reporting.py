@@ -12,16 +12,58 @@ import sqlite3
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from functools import partial
+from typing import Any
 
-from sampan.engine.images.progress import bar
 from sampan.errors import Internal
 from sampan.lib.tasks import read_while
+from sampan.lib.units import human_size
 from sampan.store.members import MAKE_ROOM
 from sampan.wire.progress import Progress
 
 Report = Callable[[Progress], None]
 
 BAR_INTERVAL_S = 0.1  # between two bars of one row; dockerd's rate
+_WIDTH = 50
+
+
+def status(text: str, row: str | None = None) -> Progress:
+    """A line, or with `row` the state of one row."""
+    if row is None:
+        return {"status": text}
+    return {"status": text, "progressDetail": {}, "id": row}
+
+
+def heading(text: str, row: str) -> Progress:
+    """`v1: Pulling from ns/app`: a row that never changes."""
+    return {"status": text, "id": row}
+
+
+def bar(text: str, row: str, current: int, total: int) -> Progress:
+    detail = {"current": current, "total": total} if total > 0 else {"current": current}
+    return {
+        "status": text,
+        "progressDetail": detail,
+        "progress": render(current, total),
+        "id": row,
+    }
+
+
+def stream(text: str) -> Progress:
+    return {"stream": text}
+
+
+def aux(value: Any) -> Progress:
+    return {"progressDetail": {}, "aux": value}
+
+
+def render(current: int, total: int) -> str:
+    """`[=====>     ]  36.35kB/1.982MB`, as pkg/jsonmessage does without a terminal."""
+    if total <= 0:
+        return f"{human_size(current):>8}"
+    filled = min(current * 100 // total // 2, _WIDTH)
+    box = f"[{'=' * filled}>{' ' * (_WIDTH - filled)}]"
+    numbers = f"{human_size(current):>8}"
+    return f"{box} {numbers}" if current > total else f"{box} {numbers}/{human_size(total)}"
 
 
 class StorageFailed(Internal):

@@ -7,13 +7,19 @@ from contextlib import aclosing
 from sampan.engine.images.changes import apply_changes
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.new_layer import LayerAdder
-from sampan.engine.images.progress import status, stream
 from sampan.engine.images.remote_archive import (
     RemoteArchive,
     RemoteArchives,
     complete_url,
 )
-from sampan.engine.images.reporting import Bars, Report, StorageFailed, read_progress
+from sampan.engine.images.reporting import (
+    Bars,
+    Report,
+    StorageFailed,
+    read_progress,
+    status,
+    stream,
+)
 from sampan.engine.images.tag import Tagger, new_name
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib import gotime

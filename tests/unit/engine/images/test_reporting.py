@@ -2,8 +2,7 @@ import asyncio
 
 import pytest
 
-from sampan.engine.images.progress import bar, render, status
-from sampan.engine.images.reporting import Bars, read_progress
+from sampan.engine.images.reporting import Bars, bar, read_progress, render, status
 from sampan.errors import NotFound
 
 

@@ -12,17 +12,19 @@ from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from pathlib import Path
-from typing import Protocol
+from typing import Any
 
 from sampan.engine.containers.create import resolve, validate, workdir
 from sampan.engine.containers.create.host_binds import HostBinds
+from sampan.engine.containers.create.host_checks import RuntimeChecks
 from sampan.engine.containers.create.image_mounts import IMAGE, ImageMounts
 from sampan.engine.containers.create.links import parse_link
 from sampan.engine.containers.create.mounts import MountPlan, NoBindSource, plan_mounts
 from sampan.engine.containers.create.names import check_name, random_name
+from sampan.engine.containers.create.network_plan import plan_networks
 from sampan.engine.containers.create.resolve import Defaults
 from sampan.engine.containers.create.validate import container_of
-from sampan.engine.containers.record import Container, Link, MountPoint, event_attributes
+from sampan.engine.containers.record import Container, Link, MountPoint
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
@@ -43,7 +45,7 @@ from sampan.runtime.foreign import why_not
 from sampan.runtime.placeholders import lay
 from sampan.store.images import Image, ImageStore
 from sampan.volumes.store import VolumeStore
-from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings
+from sampan.wire.containers import CreateRequest, HostSettings
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,14 +67,6 @@ class Planned:
 FoundImages = dict[tuple[str, str | None], tuple[Image | None, Sequence[str]]]
 
 
-class HostChecks(Protocol):
-    """What the runtime and the log drivers say of a request (pure; any thread)."""
-
-    def check(self, config: ContainerConfig, host: HostSettings) -> Sequence[str]:
-        """Warnings. Raises InvalidArgument for limits, devices, runtime or log options."""
-        ...
-
-
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Creator(ContainerVerb):
     images: ImageStore
@@ -82,7 +76,7 @@ class Creator(ContainerVerb):
     volume_store: VolumeStore
     networking: Networking
     host_binds: HostBinds
-    checks: HostChecks
+    checks: RuntimeChecks
     defaults: Defaults
     hostname: str  # the host's own
     warm_up: Callable[[], None]  # clients start what they create, some milliseconds later
@@ -98,9 +92,10 @@ class Creator(ContainerVerb):
     ) -> Created:
         """Raises what `plan` raises, and NameTaken."""
         self.warm_up()
-        return await self.make(
-            await self.plan(request, name=name, platform=platform, read_only_below=read_only_below)
+        planned = await self.plan(
+            request, name=name, platform=platform, read_only_below=read_only_below
         )
+        return (await self.make_all([planned]))[0]
 
     async def plan(
         self,
@@ -127,13 +122,9 @@ class Creator(ContainerVerb):
         warnings: list[str] = []
         if plans:
             plans, warnings = await self.workers.run(self._settle_binds, plans, read_only_below)
-        warnings += self.checks.check(container.config, container.host)
+        warnings += self.checks.check(container.host)
         warnings += [*_discarded_ports(container), *foreign]
         return Planned(replace(container, name=wanted_name), plans, warnings)
-
-    async def make(self, planned: Planned) -> Created:
-        """Raises NameTaken and what volumes raise."""
-        return (await self.make_all([planned]))[0]
 
     async def make_all(self, planned: Sequence[Planned]) -> Sequence[Created]:
         """The same for many, which share the waits for a disk: all or none."""
@@ -145,7 +136,7 @@ class Creator(ContainerVerb):
                 containers.append(replace(one.container, name=name))
             await self._make(containers, [one.mounts for one in planned], held)
         for container in containers:
-            self.events.publish("container", "create", container.id, event_attributes(container))
+            self.publish(container, "create")
         return [Created(one.container.id, one.warnings) for one in planned]
 
     # --- image ------------------------------------------------------------------------------------
@@ -174,9 +165,8 @@ class Creator(ContainerVerb):
         )
         host = self._pin_namespaces(host)
         plans = plan_mounts(config, host, self._mounts_of)
-        networks = await self.networking.plan(
-            config, host, request.NetworkingConfig.EndpointsConfig or {}
-        )
+        endpoints = request.NetworkingConfig.EndpointsConfig or {}
+        networks = await plan_networks(self.networking.service, config, host, endpoints)
         container = Container(
             id=identifier,
             name="",
@@ -218,7 +208,7 @@ class Creator(ContainerVerb):
 
     def _pin_namespaces(self, host: HostSettings) -> HostSettings:
         """Modes that name another container keep its id: names may change hands."""
-        changes = {}
+        changes: dict[str, Any] = {}
         for field, must_exist in (("NetworkMode", False), ("IpcMode", True), ("PidMode", True)):
             name = container_of(getattr(host, field))
             if name is None:
@@ -228,7 +218,7 @@ class Creator(ContainerVerb):
                 changes[field] = f"container:{target.id}"
             elif must_exist:
                 raise InvalidArgument(f"No such container: {name}")
-        return resolve.with_changes(host, changes)
+        return replace(host, **changes)
 
     def _mounts_of(self, name: str) -> Sequence[MountPoint]:
         try:

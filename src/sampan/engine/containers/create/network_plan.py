@@ -12,7 +12,6 @@ the container to the default bridge as well.
 """
 
 from collections.abc import Mapping
-from typing import Protocol
 
 import msgspec
 
@@ -24,18 +23,12 @@ from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.dataclass import replace
 from sampan.network.bridge.interface_settings import lacks_ipv6
 from sampan.network.model import BRIDGE, HOST, NONE, EndpointRequest, Network
+from sampan.network.service import NetworkService
 from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettings
 
 
-class KnownNetworks(Protocol):
-    async def get(self, text: str) -> Network: ...
-
-    async def check(self, request: EndpointRequest) -> None:
-        """Raises what can't be right."""
-
-
 async def plan_networks(
-    known: KnownNetworks,
+    known: NetworkService,
     config: ContainerConfig,
     host: HostSettings,
     asked: Mapping[str, EndpointSettings],
@@ -75,14 +68,14 @@ async def plan_networks(
     return _with_mac(ordered, config, main)
 
 
-async def find_network(known: KnownNetworks, text: str) -> Network | None:
+async def find_network(known: NetworkService, text: str) -> Network | None:
     try:
         return await known.get(text)
     except NotFound:
         return None
 
 
-async def _main(known: KnownNetworks, mode: str, found: Mapping[str, Attachment]) -> str:
+async def _main(known: NetworkService, mode: str, found: Mapping[str, Attachment]) -> str:
     """The name that the mode's network has."""
     if mode in found:
         return mode

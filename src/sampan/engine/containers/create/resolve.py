@@ -168,10 +168,6 @@ def complete_host(host: HostSettings, defaults: Defaults) -> HostSettings:
     return msgspec.structs.replace(host, **changes)
 
 
-def with_changes(host: HostSettings, changes: Mapping[str, str]) -> HostSettings:
-    return msgspec.structs.replace(host, **changes)
-
-
 def _security_options(host: HostSettings, defaults: tuple[str, ...]) -> list[str] | None:
     """With those of the daemon that the container says nothing of. A privileged one isn't
     filtered unless it asks for that itself."""

@@ -12,7 +12,7 @@ from pathlib import Path, PurePosixPath
 from posixpath import basename, normpath
 
 from sampan.engine.containers.io.rootview import RootViews
-from sampan.engine.containers.record import Container, event_attributes
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
@@ -86,7 +86,7 @@ class Archives(ContainerVerb):
             finally:
                 os.close(folder)
         self.registry.get(container.id)
-        self._publish(container, "archive-path")
+        self.publish(container, "archive-path")
 
     async def put(
         self,
@@ -124,10 +124,7 @@ class Archives(ContainerVerb):
                     ids=ids,
                 ),
             )
-        self._publish(container, "extract-to-dir")
-
-    def _publish(self, container: Container, action: str) -> None:
-        self.events.publish("container", action, container.id, event_attributes(container))
+        self.publish(container, "extract-to-dir")
 
 
 def _shown_name(path: str) -> str:

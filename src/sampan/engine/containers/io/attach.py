@@ -5,16 +5,16 @@ from contextlib import suppress
 from functools import partial
 
 from sampan.engine.containers.io.attach_hub import AttachHub
-from sampan.engine.containers.io.detach import DEFAULT, parse
 from sampan.engine.containers.io.logs import LogOptions, LogReading
-from sampan.engine.containers.io.session import ByteStream, Ready, Session, StreamSource
+from sampan.engine.containers.io.session import DEFAULT, Ready, Session, StreamSource, parse
 from sampan.engine.containers.live import Outcome
-from sampan.engine.containers.record import Container, event_attributes
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.starts import StillStarting
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict
 from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
+from sampan.runtime.streams import TaskStream
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,7 +36,7 @@ class _Run:
     source: StreamSource
     ended: asyncio.Future[Outcome]
 
-    async def stream(self) -> ByteStream | None:
+    async def stream(self) -> TaskStream | None:
         return await self.source.stream()
 
     async def cancel(self) -> None:
@@ -67,7 +67,7 @@ class Attacher(ContainerVerb):
         if options.logs:
             wanted = LogOptions(stdout=options.stdout, stderr=options.stderr)
             replay = self.logs.read(container, wanted)
-        self.events.publish("container", "attach", container.id, event_attributes(container))
+        self.publish(container, "attach")
         return Session(
             source,
             tty=container.config.Tty,
@@ -75,9 +75,7 @@ class Attacher(ContainerVerb):
             keys=keys,
             replay=replay,
             on_end=on_end,
-            on_detach=lambda: self.events.publish(
-                "container", "detach", container.id, event_attributes(container)
-            ),
+            on_detach=partial(self.publish, container, "detach"),
         )
 
     async def _source(self, container: Container, options: AttachOptions) -> StreamSource:
@@ -102,12 +100,7 @@ class Attacher(ContainerVerb):
         """Set the size of the container's terminal. Raises Conflict when it isn't running."""
         container = await self.live.starts.wait_settled(self.registry, text)
         await self.live.task(container.id).resize(rows, columns)
-        self.events.publish(
-            "container",
-            "resize",
-            container.id,
-            event_attributes(container, height=str(rows), width=str(columns)),
-        )
+        self.publish(container, "resize", height=str(rows), width=str(columns))
 
 
 def _check(container: Container, text: str) -> None:

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager, suppress
 from typing import Protocol
 
-from sampan.engine.containers.record import Container, event_attributes
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.verb import ContainerVerb
@@ -86,7 +86,7 @@ class Changes(ContainerVerb):
                 tree = produced(lambda out: write_tree(root, out, ids=ids), outlet)
                 async for chunk in tree:
                     yield chunk
-        self._publish(container, "export")
+        self.publish(container, "export")
 
     async def commit(self, request: CommitRequest) -> Digest:
         """A new image of the container's present state; its id.
@@ -110,7 +110,7 @@ class Changes(ContainerVerb):
             except SampanError:
                 self.registry.get(container.id)
                 raise
-        self._publish(
+        self.publish(
             container,
             "commit",
             comment=request.comment,
@@ -118,7 +118,3 @@ class Changes(ContainerVerb):
             imageRef=f"{request.repo}:{request.tag or 'latest'}" if request.repo else "",
         )
         return image_id
-
-    def _publish(self, container: Container, action: str, **extra: str) -> None:
-        attributes = event_attributes(container, **extra)
-        self.events.publish("container", action, container.id, attributes)

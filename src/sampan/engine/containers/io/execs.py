@@ -12,11 +12,10 @@ from base64 import b64encode
 from collections.abc import Callable
 from contextlib import suppress
 
-from sampan.engine.containers.io.detach import DEFAULT, parse
 from sampan.engine.containers.io.exec_process import find_user, make_process
-from sampan.engine.containers.io.session import Ready, Session, framed, unframed
+from sampan.engine.containers.io.session import DEFAULT, Ready, Session, framed, parse, unframed
 from sampan.engine.containers.live import NotRunning
-from sampan.engine.containers.record import Container, event_attributes
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, Internal, InvalidArgument, NotFound, SampanError
 from sampan.lib.dataclass import dataclass, field
@@ -295,10 +294,7 @@ class Execs(ContainerVerb):
         return this
 
     def _publish(self, this: _Exec, action: str, **extra: str) -> None:
-        container = self.registry.find(this.container_id)
-        if container is not None:
-            attributes = event_attributes(container, execID=this.id, **extra)
-            self.events.publish("container", action, container.id, attributes)
+        self.publish(self.registry.find(this.container_id), action, execID=this.id, **extra)
 
 
 def _reshaping(*, terminal: bool, raw: bool) -> Callable[[bytes], bytes] | None:

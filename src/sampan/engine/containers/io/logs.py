@@ -83,15 +83,17 @@ class LogReading(ContainerVerb):
 
     async def read(self, container: Container, options: LogOptions) -> AsyncIterator[bytes]:
         render = _Renderer(options, tty=container.config.Tty)
-        if container.host.LogConfig.Type == JOURNALD:
-            async for batch in self._from_journal(container, options):
-                yield render.batch(batch)
-            return
-        if not container.log_path:
+        in_journal = container.host.LogConfig.Type == JOURNALD
+        if not (in_journal or container.log_path):
             return
         path = Path(container.log_path)
-        if options.follow:
-            async for batch in self._follow(container, path, options):
+        if in_journal or options.follow:
+            live = (
+                self._from_journal(container, options)
+                if in_journal
+                else self._follow(container, path, options)
+            )
+            async for batch in live:
                 yield render.batch(batch)
             return
         batches = _read_stored(path, options)

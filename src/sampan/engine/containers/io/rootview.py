@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.run.etc_paths import etc_paths
+from sampan.engine.containers.run.etc_files import etc_paths
 from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.run.shifted_volumes import ShiftedVolumes

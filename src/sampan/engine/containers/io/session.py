@@ -10,26 +10,19 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Protocol
 
-from sampan.engine.containers.io.detach import DetachScanner
+from sampan.errors import InvalidArgument
+from sampan.runtime.streams import TaskStream
 from sampan.wire.stdcopy import Demultiplexer, Stream, frame
 
+DEFAULT = "ctrl-p,ctrl-q"
 
-class ByteStream(Protocol):
-    """What a monitor's stream offers (runtime.streams.TaskStream)."""
-
-    async def read(self, limit: int = 65536) -> bytes: ...
-
-    async def write(self, data: bytes) -> None: ...
-
-    def close_stdin(self) -> None: ...
-
-    async def aclose(self) -> None: ...
+_CTRL = {"@": 0, "[": 27, "\\": 28, "]": 29, "^": 30, "_": 31}
 
 
 class StreamSource(Protocol):
     """Where the stream comes from, sooner or later (attach_hub.PendingAttach)."""
 
-    async def stream(self) -> ByteStream | None: ...
+    async def stream(self) -> TaskStream | None: ...
 
     async def cancel(self) -> None: ...
 
@@ -37,10 +30,10 @@ class StreamSource(Protocol):
 class Ready:
     """A source whose stream is there already; None stands for nothing to read."""
 
-    def __init__(self, stream: ByteStream | None) -> None:
+    def __init__(self, stream: TaskStream | None) -> None:
         self._stream = stream
 
-    async def stream(self) -> ByteStream | None:
+    async def stream(self) -> TaskStream | None:
         return self._stream
 
     async def cancel(self) -> None:
@@ -140,3 +133,63 @@ class Session:
 
     async def aclose(self) -> None:
         await self._source.cancel()
+
+
+class InvalidDetachKeys(InvalidArgument):
+    def __init__(self, keys: str) -> None:
+        super().__init__(f"Invalid detach keys ({keys}) provided")
+
+
+def parse(keys: str) -> bytes:
+    """The bytes that the terminal sends for `ctrl-a,x,DEL,...`. Raises InvalidDetachKeys."""
+    return bytes(_key(word, keys) for word in keys.split(","))
+
+
+def _key(word: str, keys: str) -> int:
+    if len(word) == 1 and word.isascii():
+        return ord(word)
+    if word == "DEL":
+        return 127
+    name = word.removeprefix("ctrl-")
+    if len(name) == 1 and name != word:
+        if "a" <= name <= "z":  # no capitals, as in Docker
+            return ord(name) - ord("a") + 1
+        if name in _CTRL:
+            return _CTRL[name]
+    raise InvalidDetachKeys(keys)
+
+
+class DetachScanner:
+    """Watches the bytes typed; holds back a beginning of the sequence until it's decided."""
+
+    def __init__(self, sequence: bytes) -> None:
+        self._sequence = sequence
+        self._seen = 0
+
+    @property
+    def armed(self) -> bool:
+        return bool(self._sequence)
+
+    def feed(self, data: bytes) -> tuple[bytes, bool]:
+        """What to pass on, and whether the sequence is complete (the rest is dropped)."""
+        keys = self._sequence
+        if not keys:  # what is piped into a process, be it gigabytes
+            return data, False
+        passed, at = bytearray(), 0
+        while at < len(data):
+            if not self._seen:
+                begin = data.find(keys[:1], at)
+                if begin < 0:
+                    passed += data[at:]
+                    break
+                passed += data[at:begin]
+                self._seen, at = 1, begin + 1
+            elif data[at] == keys[self._seen]:
+                self._seen += 1
+                at += 1
+            else:
+                passed += keys[: self._seen]
+                self._seen = 0  # this byte may begin it anew
+            if self._seen == len(keys):
+                return bytes(passed), True
+        return bytes(passed), False

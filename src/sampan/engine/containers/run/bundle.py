@@ -5,7 +5,6 @@ namespaces of other containers, links, devices, the seccomp profile. The bundle 
 folder and goes with it.
 """
 
-from collections.abc import Mapping
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -16,11 +15,10 @@ from sampan.engine.containers.create import environment, links, workdir
 from sampan.engine.containers.create.ports import exposed
 from sampan.engine.containers.create.validate import container_of
 from sampan.engine.containers.paths import ContainerPaths
-from sampan.engine.containers.record import Attachment, Container, Health
+from sampan.engine.containers.record import Container, Health
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run import etc_files, spec_mounts
-from sampan.engine.containers.run.etc_files import EtcFacts, EtcFiles
-from sampan.engine.containers.run.etc_paths import etc_paths
+from sampan.engine.containers.run.etc_files import EtcFacts, EtcFiles, etc_paths
 from sampan.engine.containers.run.flat_binds import with_mounts_below
 from sampan.engine.containers.run.health_rules import probe_of
 from sampan.engine.containers.run.namespaces import Namespaces, Resolved
@@ -67,51 +65,37 @@ class LinkFacts:
     env: tuple[str, ...] = ()
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Bundles:
     """`init_path` is the host's tini; `default_ulimits` the daemon's."""
 
-    def __init__(
-        self,
-        *,
-        registry: ContainerRegistry,
-        networking: Networking,
-        files: EtcFiles,
-        paths: ContainerPaths,
-        facts: HostFacts,
-        seccomp: SeccompChoice,
-        workers: Workers,
-        init_path: str = "",
-        default_ulimits: tuple[Ulimit, ...] = (),
-        remapping: Remapping = NO_REMAPPING,
-        volumes: ShiftedVolumes | None = None,
-    ) -> None:
-        self._registry = registry
-        self._networking = networking
-        self._files = files
-        self._paths = paths
-        self._facts = facts
-        self._seccomp = seccomp
-        self._workers = workers
-        self._init_path = init_path
-        self._default_ulimits = default_ulimits
-        self._remapping = remapping
-        self._volumes = volumes
-        self._namespaces = Namespaces(registry=registry, paths=paths, remapping=remapping)
+    registry: ContainerRegistry
+    networking: Networking
+    files: EtcFiles
+    paths: ContainerPaths
+    facts: HostFacts
+    seccomp: SeccompChoice
+    workers: Workers
+    init_path: str = ""
+    default_ulimits: tuple[Ulimit, ...] = ()
+    remapping: Remapping = NO_REMAPPING
+    volumes: ShiftedVolumes | None = None
 
     async def write(self, container: Container, acquired: Acquired) -> Run:
         """Raises UnknownUser, NoSuchDevice, Conflict (a container it needs doesn't run)."""
         config = self._config(container)
         container = replace(container, config=config, networks=acquired.connected.networks)
         link_facts = self._link_facts(container)
-        namespaces = self._namespaces.resolve(container, acquired.connected.netns)
+        resolver = Namespaces(registry=self.registry, paths=self.paths, remapping=self.remapping)
+        namespaces = resolver.resolve(container, acquired.connected.netns)
         with ExitStack() as held:
-            await self._workers.run(self._write, container, acquired, link_facts, namespaces, held)
+            await self.workers.run(self._write, container, acquired, link_facts, namespaces, held)
             probe = probe_of(config.Healthcheck, config.Shell)
             return Run(config, Health() if probe else None, held.pop_all())
 
     def _config(self, container: Container) -> ContainerConfig:
         """A shared network namespace brings its owner's hostname."""
-        owner = find_network_owner(container, self._registry.find)
+        owner = find_network_owner(container, self.registry.find)
         if owner is None:
             return container.config
         return msgspec.structs.replace(
@@ -127,9 +111,9 @@ class Bundles:
             return LinkFacts()
         hosts, env = [], []
         for link in container.links:
-            target = self._registry.get(link.container_id)
-            owner = find_network_owner(target, self._registry.find)
-            address = _bridge_address(owner.networks) if owner else ""
+            target = self.registry.get(link.container_id)
+            owner = find_network_owner(target, self.registry.find)
+            address = links.bridge_address(owner) if owner else ""
             if not target.state.pid or not address:
                 raise LinkTargetNotRunning(target.name, container.name, link.alias)
             hosts.append((links.hosts_entry(target, link.alias), address))
@@ -149,11 +133,11 @@ class Bundles:
         except (Conflict, NotFound):  # one of its links is down or gone: the old line may stay
             return
         facts = self._etc_facts(container, link_facts)
-        await self._workers.run(self._files.write_hosts, container, facts)
+        await self.workers.run(self.files.write_hosts, container, facts)
 
     async def refresh_parents(self, started: Container) -> None:
         """Containers linked to `started` learn its new address."""
-        for parent in self._registry.linking():
+        for parent in self.registry.linking():
             if parent.state.pid and any(one.container_id == started.id for one in parent.links):
                 await self.refresh_hosts(parent)
 
@@ -163,7 +147,7 @@ class Bundles:
             addresses=etc_files.addresses(container),
             links=link_facts.hosts,
             embedded=etc_files.embedded(container),
-            host_gateways=self._networking.host_gateways()
+            host_gateways=self.networking.service.host_gateways()
             or tuple(endpoint.gateway for endpoint in endpoints if endpoint.gateway)[:1],
         )
 
@@ -179,25 +163,25 @@ class Bundles:
     ) -> None:
         root = namespaces.ids.root if namespaces.ids else None
         if container_of(container.host.NetworkMode) is None:
-            self._files.write(container, self._etc_facts(container, link_facts))
-            self._files.give(container, root or (0, 0))
-        rootfs, pins = acquired.rootfs, self._paths.rootfs_mounts
+            self.files.write(container, self._etc_facts(container, link_facts))
+            self.files.give(container, root or (0, 0))
+        rootfs, pins = acquired.rootfs, self.paths.rootfs_mounts
         with acting_as(root):
             spec_mounts.make_sources(container.mounts)
             lay(rootfs)
             workdir.ensure(rootfs, container.config.WorkingDir or "/")
-        etc = etc_paths(container, self._registry, self._paths)
-        userns = self._remapping.of(container.host)
-        shown = self._volumes.shown(userns, held) if userns and self._volumes else lambda one: one
+        etc = etc_paths(container, self.registry, self.paths)
+        userns = self.remapping.of(container.host)
+        shown = self.volumes.shown(userns, held) if userns and self.volumes else lambda one: one
         mounts = spec_mounts.build(container, rootfs, etc, pins, held, show=shown)
         with acting_as(root):
             mounts = spec_mounts.with_modes(mounts, rootfs)
-        if namespaces.ids and container.host.Runtime in self._remapping.flat_binds:
-            mounts = with_mounts_below(mounts, self._paths.exec_root, namespaces.ids.root)
+        if namespaces.ids and container.host.Runtime in self.remapping.flat_binds:
+            mounts = with_mounts_below(mounts, self.paths.exec_root, namespaces.ids.root)
         if namespaces.ids:
             mounts = spec_mounts.with_locked_options(mounts)
         spec = self._spec(container, acquired.rootfs, link_facts, namespaces, mounts)
-        bundle = self._paths.bundle(container.id)
+        bundle = self.paths.bundle(container.id)
         bundle.mkdir(parents=True, exist_ok=True, mode=0o700)
         smallfiles.write(f"{bundle}/config.json", msgspec.json.encode(spec))
 
@@ -212,15 +196,15 @@ class Bundles:
         config, host = container.config, container.host
         user = resolve_user(rootfs, config.User, host.GroupAdd or [])
         rows, columns = host.ConsoleSize or (0, 0)
-        profile, annotations = self._seccomp.of(host, given_capabilities(host, self._facts))
+        profile, annotations = self.seccomp.of(host, given_capabilities(host, self.facts))
         return build_spec(
             SpecInput(
                 host=host,
                 args=container.argv,
                 env=environment.build(config, links=link_facts.env, home=user.home),
                 rootfs=str(rootfs),
-                facts=self._facts,
-                cgroup_path=self._paths.cgroup(container.id, host.CgroupParent),
+                facts=self.facts,
+                cgroup_path=self.paths.cgroup(container.id, host.CgroupParent),
                 cwd=config.WorkingDir or "/",
                 uid=user.uid,
                 gid=user.gid,
@@ -232,16 +216,16 @@ class Bundles:
                 terminal=config.Tty,
                 console_size=(rows, columns),
                 shm_path=namespaces.shm_path,
-                init_path=self._init_path if host.Init else "",
+                init_path=self.init_path if host.Init else "",
                 apparmor=apparmor.apply(
                     security_options.find(host.SecurityOpt, "apparmor"),
                     privileged=host.Privileged,
-                    supported=self._facts.apparmor,
+                    supported=self.facts.apparmor,
                 ),
                 seccomp=profile,
                 devices=self._devices(container),
                 block_io=devices.block_io_limits(host),
-                default_ulimits=self._default_ulimits,
+                default_ulimits=self.default_ulimits,
                 annotations=annotations,
                 ids=namespaces.ids,
             )
@@ -251,8 +235,3 @@ class Bundles:
         host = container.host
         found = devices.host_devices() if host.Privileged else ()
         return (*found, *devices.mapped_devices(host.Devices or ()))
-
-
-def _bridge_address(networks: Mapping[str, Attachment]) -> str:
-    attachment = networks.get(BRIDGE)
-    return attachment.endpoint.ipv4 if attachment and attachment.endpoint else ""

@@ -13,7 +13,7 @@ from functools import partial
 from sampan.engine.containers import record
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.live import Outcome
-from sampan.engine.containers.record import Container, event_attributes
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.verb import ContainerVerb
@@ -32,14 +32,10 @@ class Eraser(ContainerVerb):
     volumes: Volumes
 
     async def erase(self, container: Container, *, volumes: bool) -> None:
-        """`forget` and `clean`. The caller holds the lifecycle lock; nothing runs."""
-        await self.forget(container, volumes=volumes)
-        await self.clean(container, volumes=volumes)
-
-    async def forget(self, container: Container, *, volumes: bool) -> None:
-        """Name and record are gone, who waits for that is told."""
+        """Remove a container that doesn't run, and its files. The caller holds its lock."""
         await self.commit(container, volumes=volumes)
         self.tell(container)
+        await self.clean(container, volumes=volumes)
 
     async def commit(self, container: Container, *, volumes: bool) -> None:
         await self.registry.update_unsaved(container.id, record.removing)
@@ -52,7 +48,7 @@ class Eraser(ContainerVerb):
             raise
 
     def tell(self, container: Container) -> None:
-        self.events.publish("container", "destroy", container.id, event_attributes(container))
+        self.publish(container, "destroy")
         self.live.tell_removal(container.id, Outcome(container.state.exit_code))
         self.hub.dismiss(container.id)
 

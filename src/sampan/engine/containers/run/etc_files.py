@@ -6,12 +6,14 @@ container wrote there itself stays, as with dockerd, when its networks change: l
 """
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from sampan.engine.containers.create.validate import resolve_extra_hosts
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container
+from sampan.engine.containers.registry import ContainerRegistry
+from sampan.engine.containers.run.owners import find_network_owner
 from sampan.lib.dataclass import dataclass
 from sampan.network.bridge.interface_settings import lacks_ipv6
 from sampan.network.model import HOST, NameSettings
@@ -22,6 +24,29 @@ HOST_HOSTS = Path("/etc/hosts")
 _KERNEL_IPV6 = Path("/proc/sys/net/ipv6")
 NO_NAMES = NameSettings()
 _MAX_BYTES = 1 << 20  # of a file that the container may have filled
+
+
+@dataclass(frozen=True, slots=True)
+class EtcPaths:
+    hosts: Path
+    hostname: Path
+    resolv_conf: Path
+
+    def __iter__(self) -> Iterator[tuple[Path, str]]:
+        """(on the host, in the container)"""
+        yield self.resolv_conf, "/etc/resolv.conf"
+        yield self.hostname, "/etc/hostname"
+        yield self.hosts, "/etc/hosts"
+
+
+def etc_paths(container: Container, registry: ContainerRegistry, paths: ContainerPaths) -> EtcPaths:
+    """Return the files of the container whose network it has. Raises NoSuchContainer."""
+    owner = find_network_owner(container, registry.get) or container
+    return EtcPaths(
+        hosts=paths.hosts(owner.id),
+        hostname=paths.hostname(owner.id),
+        resolv_conf=paths.resolv_conf(owner.id),
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,12 +15,12 @@ the removal itself is the commit: its exited state is shown but never written.
 
 import logging
 from functools import partial
-from typing import Protocol
 
 from sampan.engine.containers import record
 from sampan.engine.containers.live import Outcome
-from sampan.engine.containers.record import Container, event_attributes
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.eraser import Eraser
+from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.run_resources import RunResources, together
 from sampan.engine.containers.verb import ContainerVerb
@@ -35,20 +35,12 @@ from sampan.runtime.tasks import ExitStatus, Task
 log = logging.getLogger(__name__)
 
 
-class Probes(Protocol):
-    """Health checks: told of every run's begin and end, on the event loop."""
-
-    def watch(self, container: Container) -> None: ...
-
-    def stop(self, container_id: ContainerId) -> None: ...
-
-
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Exits(ContainerVerb):
     resources: RunResources
     restarts: Restarts
     eraser: Eraser
-    probes: Probes
+    probes: HealthChecks
 
     async def handle(
         self, identifier: ContainerId, task: Task | None, status: ExitStatus
@@ -117,10 +109,6 @@ class Exits(ContainerVerb):
 
     def _tell_die(self, before: Container, after: Container, status: ExitStatus) -> None:
         if status.oom_killed and not status.oom_told:
-            self.events.publish("container", "oom", after.id, event_attributes(after))
-        attributes = event_attributes(
-            after,
-            exitCode=str(status.code),
-            execDuration=str(record.execution_seconds(before, now_ns=status.exited_ns)),
-        )
-        self.events.publish("container", "die", after.id, attributes)
+            self.publish(after, "oom")
+        seconds = record.execution_seconds(before, now_ns=status.exited_ns)
+        self.publish(after, "die", exitCode=str(status.code), execDuration=str(seconds))

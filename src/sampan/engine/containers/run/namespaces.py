@@ -49,24 +49,18 @@ class Resolved:
     ids: IdMap | None = None
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Namespaces:
-    def __init__(
-        self,
-        *,
-        registry: ContainerRegistry,
-        paths: ContainerPaths,
-        remapping: Remapping = NO_REMAPPING,
-    ) -> None:
-        self._registry = registry
-        self._paths = paths
-        self._remapping = remapping
+    registry: ContainerRegistry
+    paths: ContainerPaths
+    remapping: Remapping = NO_REMAPPING
 
     def resolve(self, container: Container, netns: str) -> Resolved:
         """`netns` is the network namespace's path, "" the host's. Raises CannotJoin and
         OtherUserNamespace."""
         host = container.host
         ipc, shm_path = self._ipc(container)
-        userns = self._remapping.of(host)
+        userns = self.remapping.of(host)
         return Resolved(
             SpecNamespaces(
                 network=netns or HOST,
@@ -86,9 +80,9 @@ class Namespaces:
         path = userns.path
         for mode in (host.NetworkMode, host.IpcMode, host.PidMode):
             name = container_of(mode)
-            target = self._registry.find(name) if name else None
+            target = self.registry.find(name) if name else None
             if target is not None and target.state.pid:
-                if self._remapping.ids(target) != userns.ids:
+                if self.remapping.ids(target) != userns.ids:
                     raise OtherUserNamespace(target)
                 path = f"/proc/{target.state.pid}/ns/user"
         return path
@@ -102,7 +96,7 @@ class Namespaces:
         return f"/proc/{self._running(name, 'PID').state.pid}/ns/pid"
 
     def _running(self, name: str, kind: str) -> Container:
-        target = self._registry.find(name)
+        target = self.registry.find(name)
         if target is None:
             raise CannotJoin(kind, f"No such container: {name}")
         if not target.state.pid:
@@ -121,7 +115,7 @@ class Namespaces:
             case "none":
                 return PRIVATE, NO_SHM
             case _ if mode == SHAREABLE:
-                return PRIVATE, str(self._paths.shm(container.id))
+                return PRIVATE, str(self.paths.shm(container.id))
         return PRIVATE, ""
 
     def _ipc_of(self, target: Container) -> tuple[str, str]:
@@ -135,4 +129,4 @@ class Namespaces:
                 f"container {target.id}: non-shareable IPC "
                 "(hint: use IpcMode:shareable for the donor container)",
             )
-        return f"/proc/{target.state.pid}/ns/ipc", str(self._paths.shm(target.id))
+        return f"/proc/{target.state.pid}/ns/ipc", str(self.paths.shm(target.id))

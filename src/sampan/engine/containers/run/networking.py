@@ -16,7 +16,6 @@ from sampan.engine.containers.create.links import link_rules
 from sampan.engine.containers.create.network_plan import (
     endpoint_request,
     find_network,
-    plan_networks,
 )
 from sampan.engine.containers.create.ports import port_requests
 from sampan.engine.containers.create.validate import container_of
@@ -50,7 +49,7 @@ from sampan.network.model import (
 )
 from sampan.network.ports.ruleset import LinkRule
 from sampan.network.service import NetworkService, NewSandbox
-from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettings
+from sampan.wire.containers import HostSettings
 
 log = logging.getLogger(__name__)
 
@@ -91,15 +90,6 @@ class Networking:
     registry: ContainerRegistry
     events: EventLog
     remapping: Remapping = NO_REMAPPING
-
-    async def plan(
-        self,
-        config: ContainerConfig,
-        host: HostSettings,
-        asked: Mapping[str, EndpointSettings],
-    ) -> dict[str, Attachment]:
-        """The networks of a new container: see `network_plan`."""
-        return await plan_networks(self.service, config, host, asked)
 
     # --- start ------------------------------------------------------------------------------------
 
@@ -206,10 +196,6 @@ class Networking:
             )
             raise _reword(error, message) from error
 
-    async def rename(self, container: Container) -> None:
-        """Name servers of the container's networks answer for its new name."""
-        await self.service.rename(container.id, container.name)
-
     # --- end --------------------------------------------------------------------------------------
 
     async def disconnect(self, container: Container) -> None:
@@ -250,9 +236,6 @@ class Networking:
         attributes = {"container": container.id, "name": name, "type": kind}
         self.events.publish("network", action, attachment.network_id, attributes)
         log.debug(fields(f"network.{action}", container=container.id, network=name))
-
-    def host_gateways(self) -> tuple[str, ...]:
-        return self.service.host_gateways()
 
 
 def _sees_rules(host: HostSettings) -> bool:

@@ -3,7 +3,8 @@
 Pure. A name may belong to nobody yet, and two containers may need each other.
 """
 
-from collections.abc import Callable, Collection, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Sequence
 
 from sampan.engine.containers.create.validate import container_of
 from sampan.engine.containers.record import Container
@@ -11,6 +12,7 @@ from sampan.lib.ids import ContainerId
 from sampan.network.model import BRIDGE
 
 Find = Callable[[str], Container | None]
+_COMPOSE = "com.docker.compose."  # labels
 
 
 def owners_of(container: Container, find: Find) -> Iterator[Container]:
@@ -57,3 +59,24 @@ def missing(container: Container, find: Find) -> Collection[Container]:
         if not owner.state.pid and owner.id != container.id and not needs(owner, container.id, find)
     }
     return found.values()
+
+
+def group_to_stop(containers: Sequence[Container], find: Find) -> Iterator[Sequence[Container]]:
+    """Yield groups that stop one after the other. Containers that use each other stop together."""
+    services: defaultdict[tuple[str, str], set[ContainerId]] = defaultdict(set)
+    for one in containers:
+        if name := one.labels.get(f"{_COMPOSE}service"):
+            services[one.labels.get(f"{_COMPOSE}project", ""), name].add(one.id)
+    uses: dict[ContainerId, set[ContainerId]] = {}
+    for one in containers:
+        project = one.labels.get(f"{_COMPOSE}project", "")
+        entries = one.labels.get(f"{_COMPOSE}depends_on", "").split(",")
+        named = (services[project, entry.partition(":")[0]] for entry in entries)
+        uses[one.id] = {owner.id for owner in owners_of(one, find)}.union(*named) - {one.id}
+    left = {one.id: one for one in containers}
+    while left:
+        used = set[ContainerId]().union(*(uses[identifier] for identifier in left))
+        group = [one for one in left.values() if one.id not in used] or list(left.values())
+        yield group
+        for one in group:
+            del left[one.id]

@@ -8,7 +8,6 @@ from functools import partial
 
 from sampan.engine.containers import record
 from sampan.engine.containers.live import NotRunning
-from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict
 from sampan.runtime.monitor.control import MonitorGone
@@ -37,7 +36,7 @@ class Pauser(ContainerVerb):
                 if isinstance(error, MonitorGone):  # it ends just now
                     raise NotRunning(container.id) from error
                 raise
-        self._tell(container, "pause")
+        self.publish(container, "pause")
 
     async def unpause(self, text: str) -> None:
         """Raises NoSuchContainer and Conflict when it isn't paused."""
@@ -47,8 +46,4 @@ class Pauser(ContainerVerb):
                 raise Conflict(f"container {container.id} is not paused")
             await self.live.task(container.id).resume()
             await self.registry.update(container.id, partial(record.paused, value=False))
-        self._tell(container, "unpause")
-
-    def _tell(self, container: Container, action: str) -> None:
-        attributes = record.event_attributes(container)
-        self.events.publish("container", action, container.id, attributes)
+        self.publish(container, "unpause")

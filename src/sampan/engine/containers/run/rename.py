@@ -26,8 +26,7 @@ class Renamer(ContainerVerb):
                 raise InvalidArgument("Renaming a container with the same name as its current name")
             try:
                 wanted = check_name(name)
-                reserved = self.registry.reserved(wanted, before.id)
-                with reserved:
+                with self.registry.reserved(wanted, before.id):
                     after = await self.registry.update(
                         before.id, partial(record.renamed, name=wanted)
                     )
@@ -36,6 +35,5 @@ class Renamer(ContainerVerb):
             except InvalidName as error:
                 raise InvalidArgument(f"Error when allocating new name: {error.message}") from error
             self.registry.release(before.name)
-            await self.networking.rename(after)
-        attributes = record.event_attributes(after, oldName=f"/{before.name}")
-        self.events.publish("container", "rename", after.id, attributes)
+            await self.networking.service.rename(after.id, after.name)
+        self.publish(after, "rename", oldName=f"/{before.name}")

@@ -8,21 +8,15 @@ import asyncio
 
 from sampan.engine.containers.record import Container
 from sampan.lib import gotime
-from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 from sampan.runtime import restart
 from sampan.runtime.restart import Decision
 
 
-@dataclass(slots=True)
-class _Wait:
-    called_off: asyncio.Event
-
-
 class Restarts:
     def __init__(self) -> None:
         self._delays_s: dict[ContainerId, float] = {}
-        self._waits: dict[ContainerId, _Wait] = {}
+        self._waits: dict[ContainerId, asyncio.Event] = {}
         self._held: set[ContainerId] = set()
 
     def decide(self, container: Container, *, exit_code: int, now_ns: int) -> Decision:
@@ -43,10 +37,10 @@ class Restarts:
 
     async def pause(self, identifier: ContainerId, delay_s: float) -> bool:
         """Wait before a restart; False when it was called off."""
-        wait = self._waits[identifier] = _Wait(asyncio.Event())
+        wait = self._waits[identifier] = asyncio.Event()
         try:
             async with asyncio.timeout(delay_s):
-                await wait.called_off.wait()
+                await wait.wait()
         except TimeoutError:
             return True
         finally:
@@ -58,7 +52,7 @@ class Restarts:
         """A user stops or removes the container. Idempotent."""
         self._delays_s.pop(identifier, None)
         if (wait := self._waits.get(identifier)) is not None:
-            wait.called_off.set()
+            wait.set()
 
     # `docker restart` ends a run that neither a policy nor AutoRemove may act upon.
 

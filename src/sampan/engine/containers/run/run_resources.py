@@ -21,7 +21,7 @@ from sampan.engine.containers.run.shm import SharedMemory, is_shareable
 from sampan.engine.containers.run.task_files import TaskFiles
 from sampan.engine.containers.run.volume_mounts import VolumeMounts
 from sampan.lib.cleanup import shielded
-from sampan.lib.dataclass import dataclass
+from sampan.lib.dataclass import dataclass, field
 from sampan.lib.spans import span
 from sampan.linux.cgroup_mounts import HierarchyMounts
 from sampan.runtime.tasks import Task, TaskService
@@ -38,46 +38,36 @@ class Acquired:
     task: Task
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class RunResources:
-    def __init__(
-        self,
-        *,
-        rootfs: RootFilesystems,
-        images: ImageMounts,
-        volumes: VolumeMounts,
-        networking: Networking,
-        shm: SharedMemory,
-        tasks: TaskService,
-        task_files: TaskFiles,
-    ) -> None:
-        self._rootfs = rootfs
-        self._images = images
-        self._volumes = volumes
-        self._networking = networking
-        self._shm = shm
-        self._tasks = tasks
-        self._task_files = task_files
-        self._hierarchies = HierarchyMounts()
+    rootfs: RootFilesystems
+    images: ImageMounts
+    volumes: VolumeMounts
+    networking: Networking
+    shm: SharedMemory
+    tasks: TaskService
+    task_files: TaskFiles
+    _hierarchies: HierarchyMounts = field(default_factory=HierarchyMounts, init=False)
 
     async def acquire(self, container: Container, undo: AsyncExitStack) -> Acquired:
         """Everything or, once `undo` has run, nothing."""
         self._hierarchies.complete()
-        root = self._rootfs.acquire(container.id, volatile=container.auto_remove)
-        network = self._networking.connect(container)
+        root = self.rootfs.acquire(container.id, volatile=container.auto_remove)
+        network = self.networking.connect(container)
         works = [
             self._get("root", undo, root, self._release_rootfs, container),
-            self._get("network", undo, network, self._disconnect, container),
+            self._get("network", undo, network, self.networking.disconnect, container),
             self._get_task(undo, container),
         ]
         if container.mounts:
-            volumes, images = self._volumes.acquire(container), self._images.acquire(container)
+            volumes, images = self.volumes.acquire(container), self.images.acquire(container)
             works += [
-                self._get("volumes", undo, volumes, self._volumes.release, container),
-                self._get("images", undo, images, self._images.release, container),
+                self._get("volumes", undo, volumes, self.volumes.release, container),
+                self._get("images", undo, images, self.images.release, container),
             ]
         if is_shareable(container):
-            shm = self._shm.acquire(container)
-            works.append(self._get("shm", undo, shm, self._shm.release, container))
+            shm = self.shm.acquire(container)
+            works.append(self._get("shm", undo, shm, self.shm.release, container))
         rootfs, connected, task, *_ = await together(*works)
         return Acquired(rootfs, connected, task)
 
@@ -86,22 +76,19 @@ class RunResources:
 
         `container` is its record from before the end, here and in `release`.
         """
-        await shielded(partial(self._disconnect, container), what="disconnect")
+        await shielded(partial(self.networking.disconnect, container), what="disconnect")
 
     async def release(self, container: Container) -> None:
         """The rest. Slow at times: the kernel writes the root's data back when it's unmounted."""
         await asyncio.gather(
             shielded(partial(self._release_rootfs, container), what="unmount the root"),
-            shielded(partial(self._volumes.release, container), what="release volumes"),
-            shielded(partial(self._shm.release, container), what="release /dev/shm"),
-            shielded(partial(self._images.release, container), what="release images"),
+            shielded(partial(self.volumes.release, container), what="release volumes"),
+            shielded(partial(self.shm.release, container), what="release /dev/shm"),
+            shielded(partial(self.images.release, container), what="release images"),
         )
 
     async def _release_rootfs(self, container: Container) -> None:
-        await self._rootfs.release(container.id)
-
-    async def _disconnect(self, container: Container) -> None:
-        await self._networking.disconnect(container)
+        await self.rootfs.release(container.id)
 
     async def _get(
         self,
@@ -118,7 +105,7 @@ class RunResources:
 
     async def _get_task(self, undo: AsyncExitStack, container: Container) -> Task:
         with span("start.monitor"):
-            task = await self._tasks.begin(self._task_files.spec(container))
+            task = await self.tasks.begin(self.task_files.spec(container))
         undo.push_async_callback(shielded, task.end, what="undo a start")
         return task
 

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from sampan.engine.containers.record import MountPoint
-from sampan.engine.containers.run.pins import drop_pin, make_pin
+from sampan.engine.containers.run.spec_mounts import drop_pin, make_pin
 from sampan.lib.dataclass import dataclass, replace
 from sampan.linux.userns import NoShiftedOwners, UserNamespace
 from sampan.volumes.drivers import shows_host

@@ -9,6 +9,7 @@ from pathlib import Path
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.remapping import NO_REMAPPING, Remapping
+from sampan.lib.dataclass import dataclass
 from sampan.lib.ids import ContainerId
 from sampan.lib.workers import Workers
 from sampan.linux.mounts import Mount, mount_all, unmount
@@ -20,34 +21,32 @@ def is_shareable(container: Container) -> bool:
     return container.host.IpcMode == SHAREABLE
 
 
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class SharedMemory:
-    def __init__(
-        self, *, paths: ContainerPaths, workers: Workers, remapping: Remapping = NO_REMAPPING
-    ) -> None:
-        self._paths = paths
-        self._remapping = remapping
-        self._workers = workers
+    paths: ContainerPaths
+    workers: Workers
+    remapping: Remapping = NO_REMAPPING
 
     async def acquire(self, container: Container) -> None:
         if is_shareable(container):
-            await self._workers.run(self._mount, container)
+            await self.workers.run(self._mount, container)
 
     async def release(self, container: Container) -> None:
         """Idempotent."""
         if is_shareable(container):
-            await self._workers.run(_unmount, self._paths.shm(container.id))
+            await self.workers.run(_unmount, self.paths.shm(container.id))
 
     def clean(self, running: set[ContainerId]) -> None:
         """At start: what no running container uses. Blocks."""
-        if self._paths.shm_mounts.exists():
-            for target in self._paths.shm_mounts.iterdir():
+        if self.paths.shm_mounts.exists():
+            for target in self.paths.shm_mounts.iterdir():
                 if target.name not in running:
                     _unmount(target)
 
     def _mount(self, container: Container) -> None:
-        target = self._paths.shm(container.id)
+        target = self.paths.shm(container.id)
         target.mkdir(parents=True, exist_ok=True, mode=0o700)
-        own = self._remapping.of(container.host)
+        own = self.remapping.of(container.host)
         uid, gid = own.ids.root if own else (0, 0)
         size = f"size={container.host.ShmSize}"
         options = ("nosuid", "nodev", "noexec", "mode=1777", size, f"uid={uid}", f"gid={gid}")

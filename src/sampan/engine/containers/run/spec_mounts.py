@@ -7,6 +7,7 @@ in unless the user mounts something there.
 import errno
 import os
 import stat
+import tempfile
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import ExitStack
 from pathlib import Path, PurePath
@@ -14,13 +15,12 @@ from pathlib import Path, PurePath
 from sampan.engine.containers.create.mount_places import Places
 from sampan.engine.containers.create.mounts import NoBindSource, recursive_attributes, tmpfs_options
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.run.etc_paths import EtcPaths
-from sampan.engine.containers.run.pins import drop_pin, make_pin
+from sampan.engine.containers.run.etc_files import EtcPaths
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.dataclass import replace
 from sampan.linux.beneath import make_dirs_beneath, open_beneath, resolve_beneath
 from sampan.linux.mountinfo import mount_of
-from sampan.linux.mounts import bind, locked_options
+from sampan.linux.mounts import bind, locked_options, unmount
 from sampan.runtime.spec_builder import SpecMount
 
 _FOR_EVERYBODY = 0o1777
@@ -124,8 +124,7 @@ def _mount(point: MountPoint) -> SpecMount:
     # a volume or a file has no mounts below; crun locks a volume only when its own mounts in it are
     # made, and can't do it to a file at all
     all_the_way = point.type == "bind" and point.read_only_below and Path(source).is_dir()
-    # nothing is mounted below a file, and crun refuses one with rro ("not a directory")
-    if access == "ro" and all_the_way and recursive_attributes() and Path(source).is_dir():
+    if access == "ro" and all_the_way and recursive_attributes():
         access = "rro"
     return SpecMount("bind", source, point.destination, ("rbind", propagation, access))
 
@@ -190,3 +189,21 @@ def make_sources(points: Iterable[MountPoint]) -> None:
             raise InvalidArgument(
                 f"error while creating mount source path '{point.source}': {error}"
             ) from error
+
+
+def make_pin(folder: Path, *, directory: bool) -> Path:
+    """Something to mount on."""
+    if directory:
+        return Path(tempfile.mkdtemp(prefix="pin-", dir=folder))
+    descriptor, path = tempfile.mkstemp(prefix="pin-", dir=folder)
+    os.close(descriptor)
+    return Path(path)
+
+
+def drop_pin(pin: Path) -> None:
+    """Neither call can reach what was mounted."""
+    unmount(pin, lazy=True)
+    if pin.is_dir():
+        pin.rmdir()
+    else:
+        pin.unlink()

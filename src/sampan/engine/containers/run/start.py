@@ -15,11 +15,12 @@ from functools import partial
 
 from sampan.engine.containers import record
 from sampan.engine.containers.io.attach_hub import AttachHub
-from sampan.engine.containers.record import Container, event_attributes
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.run import owners
 from sampan.engine.containers.run.bundle import Bundles
 from sampan.engine.containers.run.eraser import Eraser
-from sampan.engine.containers.run.exits import Exits, Probes
+from sampan.engine.containers.run.exits import Exits
+from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.run_resources import Acquired, RunResources
 from sampan.engine.containers.run.starts import StillStarting
@@ -60,7 +61,7 @@ class Starter(ContainerVerb):
     exits: Exits
     eraser: Eraser
     restarts: Restarts
-    probes: Probes
+    probes: HealthChecks
 
     async def start(self, text: str) -> None:
         """Raises NotModified when it runs, Conflict (paused, being removed), CommandFailed, ..."""
@@ -149,7 +150,7 @@ class Starter(ContainerVerb):
         except Exception as error:
             raise await self._keep_failure(container, error) from error
         log.info(fields("container.started", id=started.id, pid=started.state.pid))
-        self.events.publish("container", "start", started.id, event_attributes(started))
+        self.publish(started, "start")
         self.follow(started, acquired.task)
         await self.bundles.refresh_parents(started)
 
@@ -195,14 +196,10 @@ class Starter(ContainerVerb):
 
     def follow(self, container: Container, task: Task) -> None:
         """Begin to watch a run: its health, its end, and what its policy says then."""
-        task.on_oom = partial(self._tell_oom, container.id)
+        task.on_oom = lambda: self.publish(self.registry.find(container.id), "oom")
         self.live.put_task(container.id, task)
         self.probes.watch(container)
         self.background.spawn(self._follow(container.id, task), what=f"run {container.id}")
-
-    def _tell_oom(self, identifier: ContainerId) -> None:
-        if (container := self.registry.find(identifier)) is not None:
-            self.events.publish("container", "oom", identifier, event_attributes(container))
 
     async def _follow(self, identifier: ContainerId, task: Task) -> None:
         status = await task.wait()

@@ -13,11 +13,11 @@ from functools import partial
 
 from sampan.engine.containers import record
 from sampan.engine.containers.live import Outcome
-from sampan.engine.containers.record import Container, event_attributes
+from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import PATIENCE_S
+from sampan.engine.containers.run.owners import group_to_stop
 from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.start import Starter
-from sampan.engine.containers.run.stop_order import group_to_stop
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, Internal, NotModified, Unavailable
 from sampan.lib.dataclass import dataclass
@@ -183,10 +183,7 @@ class Stopper(ContainerVerb):
         return None if timeout < 0 else float(timeout)
 
     def _tell(self, identifier: ContainerId, action: str, **extra: str) -> None:
-        container = self.registry.find(identifier)
-        if container is not None:
-            attributes = event_attributes(container, **extra)
-            self.events.publish("container", action, identifier, attributes)
+        self.publish(self.registry.find(identifier), action, **extra)
 
 
 def stop_signal(container: Container) -> int:

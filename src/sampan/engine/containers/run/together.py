@@ -12,10 +12,10 @@ a start that failed, the others are still made.
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
-from typing import Protocol
 
-from sampan.engine.containers.create.create import Created, FoundImages, Planned
+from sampan.engine.containers.create.create import Created, Creator, FoundImages, Planned
 from sampan.engine.containers.registry import ContainerRegistry, NameTaken
+from sampan.engine.containers.run.start import Starter
 from sampan.errors import InvalidArgument, NotModified
 from sampan.lib.dataclass import dataclass, replace
 from sampan.lib.ids import ContainerId
@@ -47,29 +47,11 @@ class News:
     failure: Exception | None = None
 
 
-class Making(Protocol):
-    async def plan(
-        self,
-        request: CreateRequest,
-        *,
-        name: str | None = None,
-        platform: str | None = None,
-        images: FoundImages | None = None,
-    ) -> Planned: ...
-
-    async def make_all(self, planned: Sequence[Planned]) -> Sequence[Created]:
-        """All or none."""
-
-
-class Starting(Protocol):
-    async def start(self, text: str) -> None: ...
-
-
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Together:
     registry: ContainerRegistry
-    creator: Making
-    starter: Starting
+    creator: Creator
+    starter: Starter
 
     async def bring_up(self, wanted: Sequence[Wanted]) -> AsyncIterator[Sequence[News]]:
         """What happens, as it happens. Raises what the planning of one raises, and NameTaken.
@@ -111,8 +93,8 @@ class _Run:
 
     def __init__(
         self,
-        creator: Making,
-        starter: Starting,
+        creator: Creator,
+        starter: Starter,
         wanted: Sequence[Wanted],
         news: "asyncio.Queue[News | None]",
     ) -> None:
@@ -165,16 +147,13 @@ class _Run:
             if not self._starts:
                 return
             try:
-                await self._start(identifier)
+                with suppress(NotModified):  # somebody else was quicker
+                    await self._starter.start(identifier)
             except Exception as error:  # noqa: BLE001 - told to the client
                 self._fail(wanted, error)
                 return
         self._news.put_nowait(News(wanted.name))
         self._started[wanted.name].set()
-
-    async def _start(self, identifier: ContainerId) -> None:
-        with suppress(NotModified):  # somebody else was quicker
-            await self._starter.start(identifier)
 
 
 def _check_order(wanted: Sequence[Wanted]) -> None:

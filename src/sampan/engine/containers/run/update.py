@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from sampan.engine.containers.record import Container, event_attributes, with_host
+from sampan.engine.containers.record import Container, with_host
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, SampanError
 from sampan.lib.dataclass import dataclass
@@ -61,7 +61,7 @@ class Updater(ContainerVerb):
                 after = await self._update_running(container, host)
             else:
                 after = await self.registry.update(identifier, partial(with_host, host=host))
-        self.events.publish("container", "update", identifier, event_attributes(after))
+        self.publish(after, "update")
         return warnings
 
     async def _update_running(self, container: Container, host: HostSettings) -> Container:

@@ -122,7 +122,7 @@ class Lister:
             elif key == "name":
                 made.append(self._name(values))
             else:
-                made.append(_test(key, values))
+                made.append(_TESTS[key](key, values))
         return made
 
     async def _ancestor(self, values: Iterable[str]) -> Test:
@@ -161,10 +161,6 @@ class Lister:
         return lambda one: any(
             _matches(values, name) or _matches(values, name[1:]) for name in links.of(one)
         )
-
-
-def _test(key: str, values: tuple[str, ...]) -> Test:
-    return _TESTS[key](key, values)
 
 
 def _by_status(key: str, values: tuple[str, ...]) -> Test:

@@ -9,6 +9,8 @@ import os
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.lib import gotime
@@ -35,6 +37,9 @@ class _Sample:
     read_ns: int
     cpu: CpuStats
     rest: ContainerStats
+
+
+_NOTHING = _Sample(0, CpuStats(), ContainerStats(read="", preread=""))
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -73,13 +78,12 @@ class Stats(ContainerVerb):
         now = gotime.now_ns()
         task = self.live.find_task(container.id)
         if task is None or not container.state.pid:
-            nothing = ContainerStats(read=gotime.ZERO, preread=gotime.ZERO)
-            return _Sample(0, CpuStats(), nothing)
+            return _NOTHING
         try:
             used = read_stats(self.layout, task.spec.cgroup_path)
             networks = interface_counters(container.state.pid)
         except OSError:  # it is just ending
-            return _Sample(0, CpuStats(), ContainerStats(read=gotime.ZERO, preread=gotime.ZERO))
+            return _NOTHING
         rest = ContainerStats(
             read="",
             preread="",
@@ -101,18 +105,14 @@ class Stats(ContainerVerb):
 
 
 def _join(container: Container, before: _Sample | None, sample: _Sample) -> ContainerStats:
-    rest = sample.rest
-    return ContainerStats(
+    return replace(
+        sample.rest,
         read=gotime.format_ns(sample.read_ns),
         preread=gotime.format_ns(before.read_ns if before else 0),
-        pids_stats=rest.pids_stats,
-        blkio_stats=rest.blkio_stats,
         cpu_stats=sample.cpu,
         precpu_stats=before.cpu if before else CpuStats(),
-        memory_stats=rest.memory_stats,
         name=f"/{container.name}",
         id=container.id,
-        networks=rest.networks,
     )
 
 

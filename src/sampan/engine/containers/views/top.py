@@ -7,7 +7,6 @@ none; its rows are kept when their PID column names a process of the container's
 import subprocess
 from collections.abc import Collection
 
-from sampan.engine.containers.record import event_attributes
 from sampan.engine.containers.verb import ContainerVerb
 from sampan.errors import Conflict, Internal, InvalidArgument, Unavailable
 from sampan.lib.dataclass import dataclass
@@ -81,5 +80,5 @@ class Top(ContainerVerb):
         group = self.live.task(container.id).spec.cgroup_path
         pids = await self.workers.run(self.layout.processes, group)
         table = await self.workers.run(process_table, arguments, frozenset(pids))
-        self.events.publish("container", "top", container.id, event_attributes(container))
+        self.publish(container, "top")
         return table

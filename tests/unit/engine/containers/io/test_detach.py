@@ -2,7 +2,7 @@ from itertools import product
 
 import pytest
 
-from sampan.engine.containers.io.detach import DEFAULT, DetachScanner, InvalidDetachKeys, parse
+from sampan.engine.containers.io.session import DEFAULT, DetachScanner, InvalidDetachKeys, parse
 
 
 def test_parse_knows_control_letters_signs_and_plain_keys() -> None:
