@@ -38,7 +38,7 @@ def test_a_layer_is_stored_hashed_and_extracted_in_one_go(store, ingest, make_ta
     data = pack(plain)
     for start in range(0, len(data), 10_000):
         ingest.write(data[start : start + 10_000])
-    layer = ingest.finish(sha256_of(data), len(data), sha256_of(plain))
+    layer = ingest.finish(sha256_of(data), len(data))
     assert (layer.digest, layer.diff_id) == (sha256_of(data), sha256_of(plain))
     assert (layer.size_bytes, layer.usage.size_bytes) == (len(data), 2_000_001)
     assert store.content.read(layer.digest) == data

@@ -1,7 +1,7 @@
-"""What lives with the processes: tasks, who waits for which end, and background work of the engine.
+"""The state that lives with processes: tasks, waiting clients, and the engine's background work.
 
-Nothing here is saved: after a daemon restart `restore.py` fills it anew. One owner, on the event
-loop. Waiters are told once the exit is committed and the container's resources are released.
+Nothing here is saved: after a daemon restart `restore.py` fills it anew. Used on the event loop
+only. Waiters learn of an exit once it is committed and the container's network is released.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ class NotRunning(Conflict):
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How a wait ended: the exit code, and an error text if the removal failed."""
+    """The result of a wait: the exit code, and an error text if the removal failed."""
 
     exit_code: int
     error: str = ""
@@ -56,7 +56,7 @@ class LiveContainers:
         return entry.task if entry else None
 
     def task(self, identifier: ContainerId) -> Task:
-        """Raises NotRunning."""
+        """Return the container's running task. Raises NotRunning."""
         found = self.find_task(identifier)
         if found is None:
             raise NotRunning(identifier)
@@ -73,27 +73,27 @@ class LiveContainers:
     # --- waiters ----------------------------------------------------------------------------------
 
     def wait_for_exit(self, identifier: ContainerId) -> asyncio.Future[Outcome]:
-        """Done at the end of the present or next run."""
+        """Return a future that is done at the end of the present or next run."""
         entry = self._entries.setdefault(identifier, _Entry())
-        return self._waiter(identifier, entry.exit_waiters)
+        return self._add_waiter(identifier, entry.exit_waiters)
 
     def wait_for_removal(self, identifier: ContainerId) -> asyncio.Future[Outcome]:
         entry = self._entries.setdefault(identifier, _Entry())
-        return self._waiter(identifier, entry.removal_waiters)
+        return self._add_waiter(identifier, entry.removal_waiters)
 
     def tell_exit(self, identifier: ContainerId, outcome: Outcome) -> None:
         if (entry := self._entries.get(identifier)) is not None:
-            _tell(entry.exit_waiters, outcome)
+            _resolve_waiters(entry.exit_waiters, outcome)
             self._tidy(identifier)
 
     def tell_removal(self, identifier: ContainerId, outcome: Outcome) -> None:
-        """Also ends waits for an exit that will never come."""
+        """End all waits for the container's removal, and for an exit that won't come."""
         if (entry := self._entries.get(identifier)) is not None:
-            _tell(entry.exit_waiters, outcome)
-            _tell(entry.removal_waiters, outcome)
+            _resolve_waiters(entry.exit_waiters, outcome)
+            _resolve_waiters(entry.removal_waiters, outcome)
             self._tidy(identifier)
 
-    def _waiter(
+    def _add_waiter(
         self, identifier: ContainerId, waiters: set[asyncio.Future[Outcome]]
     ) -> asyncio.Future[Outcome]:
         future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
@@ -112,7 +112,7 @@ class LiveContainers:
             del self._entries[identifier]
 
 
-def _tell(waiters: set[asyncio.Future[Outcome]], outcome: Outcome) -> None:
+def _resolve_waiters(waiters: set[asyncio.Future[Outcome]], outcome: Outcome) -> None:
     for future in list(waiters):
         if not future.done():
             future.set_result(outcome)

@@ -1,11 +1,9 @@
-"""Where the files of containers lie.
-
-::
+"""The paths of containers' files.
 
     <data-root>/containers/<id>/          home: kept until the container is removed
         <id>-json.log  hostname  hosts  resolv.conf
     <exec-root>/tasks/<id>/               the running task's folder (runtime.tasks)
-        bundle/config.json                what the OCI runtime is told
+        bundle/config.json                the OCI runtime's input
     <exec-root>/rootfs/<id>               mount point of the root file system
     <exec-root>/shm/<id>                  /dev/shm of `--ipc shareable`
 
@@ -22,8 +20,8 @@ from sampan.linux.cgroups import join_group
 
 
 @lru_cache(1024)
-def _below(folder: Path, name: str) -> Path:
-    """A start asks for dozens of paths, most of them several times."""
+def _join(folder: Path, name: str) -> Path:
+    """Join a path, with a cache: a start asks for dozens of paths, most of them repeatedly."""
     return folder / name
 
 
@@ -36,64 +34,63 @@ class ContainerPaths:
 
     @property
     def homes(self) -> Path:
-        return _below(self.data_root, "containers")
+        return _join(self.data_root, "containers")
 
     @property
     def task_dirs(self) -> Path:
-        return _below(self.exec_root, "tasks")
+        return _join(self.exec_root, "tasks")
 
     @property
     def rootfs_mounts(self) -> Path:
-        return _below(self.exec_root, "rootfs")
+        return _join(self.exec_root, "rootfs")
 
     @property
     def shm_mounts(self) -> Path:
-        return _below(self.exec_root, "shm")
+        return _join(self.exec_root, "shm")
 
     @property
     def image_mounts(self) -> Path:
-        return _below(self.exec_root, "images")
+        return _join(self.exec_root, "images")
 
     def image_mount(self, identifier: ContainerId, number: int) -> Path:
-        """`number`: which of the container's mounts it is."""
+        """Return the mount point of the image that is the container's mount `number`."""
         return self.image_mounts / identifier / str(number)
 
     def home(self, identifier: ContainerId) -> Path:
-        return _below(self.homes, identifier)
+        return _join(self.homes, identifier)
 
     def log(self, identifier: ContainerId) -> Path:
-        return _below(self.home(identifier), f"{identifier}-json.log")
+        return _join(self.home(identifier), f"{identifier}-json.log")
 
     def hostname(self, identifier: ContainerId) -> Path:
-        return _below(self.home(identifier), "hostname")
+        return _join(self.home(identifier), "hostname")
 
     def hosts(self, identifier: ContainerId) -> Path:
-        return _below(self.home(identifier), "hosts")
+        return _join(self.home(identifier), "hosts")
 
     def resolv_conf(self, identifier: ContainerId) -> Path:
-        return _below(self.home(identifier), "resolv.conf")
+        return _join(self.home(identifier), "resolv.conf")
 
     def task_dir(self, identifier: ContainerId) -> Path:
-        return _below(self.task_dirs, identifier)
+        return _join(self.task_dirs, identifier)
 
     def bundle(self, identifier: ContainerId) -> Path:
-        return _below(self.task_dir(identifier), "bundle")
+        return _join(self.task_dir(identifier), "bundle")
 
     def rootfs(self, identifier: ContainerId) -> Path:
-        return _below(self.rootfs_mounts, identifier)
+        return _join(self.rootfs_mounts, identifier)
 
     def cgroup(self, identifier: ContainerId, parent: str = "") -> str:
-        """The path of the next start's control group in every hierarchy; `parent` is
-        HostConfig.CgroupParent. What runs may have another: its task says which."""
+        """Return the control group for the next start; a running task may have another."""
         if self.by_systemd and not parent:
             parent = scopes.DEFAULT_SLICE
         return self.step_cgroup(identifier, parent)
 
     def step_cgroup(self, name: str, parent: str) -> str:
-        """The same for a step of a build, which is a scope only where a slice is asked for."""
+        """Return the control group of a build step: a scope only if `parent` is a slice."""
         if self.by_systemd and scopes.is_slice(parent):
             return scopes.scope_path(parent, name)
         return join_group(parent or self.cgroup_parent, name)
 
     def shm(self, identifier: ContainerId) -> Path:
-        return _below(self.shm_mounts, identifier)
+        return _join(self.shm_mounts, identifier)

@@ -1,13 +1,13 @@
-"""What the engine remembers of one container: facts, frozen, and how they lie on the disk.
+"""The record of one container: frozen facts, their changes, and their form on the disk.
 
 A record changes only by pure functions `Container -> Container` that `ContainerRegistry.update`
-applies; what lives with the process (the task, who waits, who is attached) is in `live.py`.
+applies; the task, waiters and attached clients are in `live.py`.
 
-`config` and `host` are what the client asked for, completed with the image's config and the
-engine's defaults, because inspect must return them. Everything derived has its own field. The
-status is derived from facts (`runtime.state` has the diagram), so it can't disagree with them.
+`config` and `host` are the client's request, completed with the image's config and the engine's
+defaults, because inspect must return them. The status is derived from facts (`runtime.state` has
+the diagram), so it can't disagree with them.
 
-The document is the JSON of this record; `version` names its layout.
+The stored document is the JSON of this record; `version` names its layout.
 """
 
 import ipaddress
@@ -48,7 +48,7 @@ class HealthResult:
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """What the probes of this run found; `log` has the last five."""
+    """The results of this run's probes; `log` has the last five."""
 
     status: str = HEALTH_STARTING
     failing_streak: int = 0
@@ -74,7 +74,7 @@ class State:
 
     @property
     def running(self) -> bool:
-        """Also between two runs of a restart policy: clients may stop it, not remove it."""
+        """True also between two runs of a restart policy: clients may stop it, not remove it."""
         return self.pid > 0 or self.restarting
 
     @property
@@ -123,7 +123,7 @@ class MountPoint:
 
 @dataclass(frozen=True, slots=True)
 class Attachment:
-    """A network that the container belongs to: what was asked, and what it has while it runs."""
+    """A container's place in a network: the requested settings and, while it runs, its endpoint."""
 
     network_id: str
     asked: EndpointSettings
@@ -162,7 +162,7 @@ class Container:
 
     @property
     def image_name(self) -> str:
-        """What the user called the image."""
+        """The image's name as the user gave it."""
         return self.config.Image
 
     @property
@@ -171,7 +171,7 @@ class Container:
 
     @property
     def own_labels(self) -> Mapping[str, str]:
-        """Without those of its image, which can't speak for who made the container."""
+        """The labels that the container's maker gave it, without those of its image."""
         if self.asked_labels is None:
             return self.labels
         return {name: self.labels[name] for name in self.asked_labels}
@@ -182,7 +182,7 @@ class Container:
 
 
 def event_attributes(container: Container, **extra: str) -> dict[str, str]:
-    """Every event of a container carries its image, its name and all labels."""
+    """Return the attributes of a container's event: labels, image, name and `extra`."""
     return {**container.labels, "image": container.image_name, "name": container.name, **extra}
 
 
@@ -201,7 +201,7 @@ def decode(body: bytes) -> Container:
 
 
 def _share(paths: list[str] | None) -> list[str] | None:
-    """Thousands of containers have the same: a quarter of each record."""
+    """Return one shared list for equal paths, which are a quarter of each record's memory."""
     return paths and _keep(tuple(paths))
 
 
@@ -236,9 +236,9 @@ def started(
     restart_count: int,
     by_user: bool,
 ) -> Container:
-    """`config` has the hostname that a shared network namespace brings.
+    """Return the record of a container that runs now.
 
-    A stop that was asked for while a policy started it again stays asked for.
+    A stop that was requested while a policy restarted the container stays requested.
     """
     before = container.state
     state = State(
@@ -260,7 +260,7 @@ def started(
 
 
 def start_failed(container: Container, *, error: str, exit_code: int) -> Container:
-    """The status stays what it was (created, exited); a policy's back-off is over."""
+    """Record a failed start: the status stays created or exited, and restarting ends."""
     state = replace(
         container.state,
         pid=0,
@@ -270,16 +270,13 @@ def start_failed(container: Container, *, error: str, exit_code: int) -> Contain
         exit_code=exit_code,
         health=None,
     )
-    return _disconnected(replace(container, state=state))
+    return _clear_endpoints(replace(container, state=state))
 
 
 def exited(
     container: Container, *, exit_code: int, now_ns: int, oom_killed: bool, restarting: bool
 ) -> Container:
-    """`restarting`: the restart policy is going to start it again.
-
-    Unless a user asked for its stop while the policy was deciding.
-    """
+    """Record the end of a run; `restarting` is ignored if a user has requested a stop."""
     before = container.state
     restarting = restarting and not before.manually_stopped
     state = replace(
@@ -294,12 +291,14 @@ def exited(
         health=before.health and replace(before.health, status=HEALTH_UNHEALTHY),
     )
     count = container.restart_count + 1 if restarting else container.restart_count
-    return _disconnected(replace(container, state=state, restart_count=count))
+    return _clear_endpoints(replace(container, state=state, restart_count=count))
 
 
 def restart_awaited(container: Container, *, at_boot: bool = False, attempts: int = 0) -> Container:
-    """Its policy is going to start it; at a boot also if a user had stopped it. `attempts` that
-    failed count as restarts."""
+    """Mark the container as restarting, unless a user stopped it and this is no boot.
+
+    Failed `attempts` count as restarts.
+    """
     stopped = container.state.manually_stopped and not at_boot
     state = replace(container.state, restarting=not stopped, manually_stopped=stopped)
     count = container.restart_count + attempts
@@ -311,12 +310,12 @@ def restart_given_up(container: Container) -> Container:
 
 
 def stop_asked(container: Container) -> Container:
-    """A user wants it down: no policy starts it again until the daemon restarts."""
+    """Mark the container as stopped by a user, so that no policy restarts it."""
     return replace(container, state=replace(container.state, manually_stopped=True))
 
 
 def start_asked(container: Container) -> Container:
-    """A user wants it up: the count of restarts begins anew."""
+    """Mark the container as started by a user, and reset its count of restarts."""
     state = replace(container.state, manually_stopped=False, restarting=False)
     return replace(container, state=state, restart_count=0)
 
@@ -334,7 +333,7 @@ def removal_failed(container: Container) -> Container:
 
 
 def renamed(container: Container, name: str) -> Container:
-    """Its networks know it by its name, too."""
+    """Give the container a new name, also in its endpoints."""
     networks = {
         network: replace(one, endpoint=one.endpoint and rename(one.endpoint, name))
         for network, one in container.networks.items()
@@ -363,7 +362,7 @@ def with_health(container: Container, health: Health | None) -> Container:
     return replace(container, state=replace(container.state, health=health))
 
 
-def _disconnected(container: Container) -> Container:
+def _clear_endpoints(container: Container) -> Container:
     networks = {
         name: replace(attachment, endpoint=None) for name, attachment in container.networks.items()
     }
@@ -371,5 +370,5 @@ def _disconnected(container: Container) -> Container:
 
 
 def execution_seconds(container: Container, *, now_ns: int) -> int:
-    """Whole seconds of the last run, for the `execDuration` of `die`."""
+    """Return the whole seconds of the last run, for the `execDuration` of `die`."""
     return max(0, now_ns - container.state.started_ns) // gotime.NANOS

@@ -64,7 +64,7 @@ VolumeUsers = dict[str, list[str]]
 
 
 class ContainerRegistry:
-    """`load` once at start, before anything else."""
+    """The records and names of all containers. Call `load` before anything else."""
 
     def __init__(self, *, documents: Documents, workers: Workers) -> None:
         self._documents = documents
@@ -85,16 +85,16 @@ class ContainerRegistry:
     # --- lookup -----------------------------------------------------------------------------------
 
     def get(self, text: str) -> Container:
-        """By id, name (with or without its slash) or an id's unique beginning."""
+        """Return a container by id, name or unique id prefix. Raises NoSuchContainer."""
         found = self.find(text)
         if found is None:
             raise NoSuchContainer(text)
         return found
 
     def find(self, text: str) -> Container | None:
-        """Like `get`, None when there is none. Raises AmbiguousId.
+        """Return a container by id, name, id prefix or link (`parent/alias`), or None.
 
-        `parent/alias` is the one that `parent` knows under that name by a link.
+        Raises AmbiguousId.
         """
         if not text:
             return None
@@ -118,7 +118,7 @@ class ContainerRegistry:
         return self._records.get(found) if found else None
 
     def list(self) -> Containers:
-        """In the order of creation."""
+        """Return all containers, oldest first."""
         return sorted(self._records.values(), key=_CREATED)
 
     def __contains__(self, identifier: str) -> bool:
@@ -127,14 +127,14 @@ class ContainerRegistry:
     # --- changes ----------------------------------------------------------------------------------
 
     def lock(self, identifier: ContainerId) -> AbstractAsyncContextManager[None]:
-        """The lifecycle lock of one container. Two are never held at once."""
+        """Hold the lifecycle lock of one container. Never hold two at once."""
         return self._lifecycle.hold(identifier)
 
     @asynccontextmanager
     async def lock_in_time(
         self, identifier: ContainerId, limit_s: float = PATIENCE_S
     ) -> AsyncIterator[None]:
-        """The same for users, who don't wait for ever behind a start that hangs. Raises Busy."""
+        """Hold the lifecycle lock; raise Busy after `limit_s` behind a start that hangs."""
         async with AsyncExitStack() as held:
             try:
                 await held.enter_async_context(self._lifecycle.hold(identifier, limit_s))
@@ -152,8 +152,8 @@ class ContainerRegistry:
     async def update(
         self, identifier: ContainerId, change: Callable[[Container], Container]
     ) -> Container:
-        """Commit `change` of the newest record, then show it. Raises NoSuchContainer."""
-        async with self._newest(identifier) as present:
+        """Apply `change` to the newest record, commit it, then show it. Raises NoSuchContainer."""
+        async with self._locking_record(identifier) as present:
             changed = change(present)
             if changed != present:
                 documents = self._documents
@@ -170,18 +170,18 @@ class ContainerRegistry:
     async def update_unsaved(
         self, identifier: ContainerId, change: Callable[[Container], Container]
     ) -> Container:
-        """For facts that a restart finds out anew: shown at once, saved with the next `update`."""
-        async with self._newest(identifier) as present:
+        """Apply `change` in memory only; the next `update` saves it."""
+        async with self._locking_record(identifier) as present:
             changed = change(present)
             self._replace(present, changed)
         return changed
 
     @contextmanager
     def leaving(self, identifier: ContainerId) -> Iterator[None]:
-        """Around what its removal begins with: nobody waits for a sync of its last changes.
+        """Skip the sync of a container's updates meanwhile, as it is about to be removed.
 
-        A killed daemon's successor sees them all the same. After a power cut it may be as if nobody
-        had asked for the removal, which hasn't been answered either.
+        They survive a killed daemon. A power cut may undo them, but the removal wasn't answered
+        then.
         """
         self._leaving.add(identifier)
         try:
@@ -191,7 +191,7 @@ class ContainerRegistry:
 
     async def remove(self, identifier: ContainerId) -> None:
         """Forget the container and its name: the commit point of a removal."""
-        async with self._newest(identifier) as present:
+        async with self._locking_record(identifier) as present:
             await self._workers.run(self._documents.remove, identifier)
             del self._records[identifier]
             self._image_users = None
@@ -199,7 +199,7 @@ class ContainerRegistry:
                 del self._names[present.name]
 
     @asynccontextmanager
-    async def _newest(self, identifier: ContainerId) -> AsyncIterator[Container]:
+    async def _locking_record(self, identifier: ContainerId) -> AsyncIterator[Container]:
         async with self._writes.hold(identifier):
             if identifier not in self._records:
                 raise NoSuchContainer(identifier)
@@ -208,21 +208,20 @@ class ContainerRegistry:
     # --- names ------------------------------------------------------------------------------------
 
     def reserve(self, name: str, identifier: ContainerId) -> None:
-        """Raises NameTaken."""
+        """Reserve a name for a container. Raises NameTaken."""
         holder = self._names.get(name)
         if holder is not None and holder != identifier:
             raise NameTaken(name, holder)
         self._names[name] = identifier
 
     def release(self, name: str) -> None:
-        """Give a name back that never came to be used, or no longer is."""
+        """Free a name."""
         self._names.pop(name, None)
 
     def claimed(self) -> "set[str]":
-        """Snapshots in use: those of containers and of such that are being made, by their ids
-        (names are reserved for them), and the chains that containers mount.
+        """Return the snapshots that gc must keep. May be called from any thread.
 
-        May be called from any thread: gc asks.
+        These are the containers' own, also of those being made, and the layers of image mounts.
         """
         records = list(self._records.values())
         chains = {point.chain_id for one in records for point in one.mounts if point.chain_id}
@@ -233,7 +232,7 @@ class ContainerRegistry:
 
     @contextmanager
     def reserved(self, name: str, identifier: ContainerId) -> Iterator[None]:
-        """`reserve`, given back if the block fails."""
+        """Reserve a name, and free it again if the block fails."""
         self.reserve(name, identifier)
         try:
             yield
@@ -244,7 +243,7 @@ class ContainerRegistry:
     # --- questions of other use cases -------------------------------------------------------------
 
     def volumes_in_use(self) -> VolumeUsers:
-        """Volume name -> ids of the containers that mount it, whatever their state."""
+        """Map each volume's name to the containers that mount it, running or not."""
         found: dict[str, list[str]] = {}
         for container in filter(_MOUNTS, self._records.values()):
             names = {mount.name for mount in container.mounts if mount.type == "volume"}
@@ -258,12 +257,11 @@ class ContainerRegistry:
         return container.name if container else ""
 
     def linking(self) -> Containers:
-        """Those with links to others."""
+        """Return the containers that have links to others."""
         return [one for one in self._records.values() if one.links]
 
     def using_image(self, image_id: str) -> Containers:
-        """Containers made from that image, or with its files mounted. Quick for one after the
-        other, as listings and prunes ask."""
+        """Return the containers that were made from the image or mount it."""
         if self._image_users is None:
             self._image_users = {}
             for one in self._records.values():

@@ -1,4 +1,4 @@
-"""What every verb on containers works with. Wiring hands it over whole: `Pauser(**shared)`."""
+"""The dependencies that all verbs on containers share: `Pauser(**shared)`."""
 
 from typing import TypedDict
 

@@ -56,7 +56,7 @@ class Created:
 
 @dataclass(frozen=True, slots=True)
 class Planned:
-    """A container that may be made; without a name it gets one then."""
+    """A checked container that can be made; if it has no name it gets one then."""
 
     container: Container
     mounts: Sequence[MountPlan]
@@ -90,7 +90,7 @@ class Creator(ContainerVerb):
         platform: str | None = None,
         read_only_below: bool = True,
     ) -> Created:
-        """Raises what `plan` raises, and NameTaken."""
+        """Check a request and make its container. Raises NameTaken and the errors of `plan`."""
         self.warm_up()
         planned = await self.plan(
             request, name=name, platform=platform, read_only_below=read_only_below
@@ -106,9 +106,10 @@ class Creator(ContainerVerb):
         read_only_below: bool = True,
         images: FoundImages | None = None,
     ) -> Planned:
-        """Changes nothing. Raises NoSuchImage, InvalidArgument and what volumes and networks raise.
+        """Check a request and complete it from the image and the defaults; change nothing.
 
-        `read_only_below`: a read-only bind is so for the mounts below its source, too.
+        `read_only_below`: a read-only bind covers the mounts below its source, too. Raises
+        NoSuchImage, InvalidArgument and the errors of volumes and networks.
         """
         identifier = ContainerId(random_id())
         wanted_name = check_name(name) if name else ""
@@ -116,18 +117,18 @@ class Creator(ContainerVerb):
         images = {} if images is None else images
         key = request.Image, platform
         if key not in images:
-            images[key] = await self._image(*key)
+            images[key] = await self._resolve_image(*key)
         image, foreign = images[key]
         container, plans = await self._resolve(identifier, request, image)
         warnings: list[str] = []
         if plans:
             plans, warnings = await self.workers.run(self._settle_binds, plans, read_only_below)
         warnings += self.checks.check(container.host)
-        warnings += [*_discarded_ports(container), *foreign]
+        warnings += [*_warn_of_ports(container), *foreign]
         return Planned(replace(container, name=wanted_name), plans, warnings)
 
     async def make_all(self, planned: Sequence[Planned]) -> Sequence[Created]:
-        """The same for many, which share the waits for a disk: all or none."""
+        """Make planned containers, all or none, with one commit. Raises NameTaken."""
         with ExitStack() as held:  # names for good, the rest until the records say what is used
             containers = []
             for one in planned:
@@ -141,8 +142,10 @@ class Creator(ContainerVerb):
 
     # --- image ------------------------------------------------------------------------------------
 
-    async def _image(self, name: str, platform: str | None) -> tuple[Image | None, list[str]]:
-        """None for a container without image; what is to be said about its platform."""
+    async def _resolve_image(
+        self, name: str, platform: str | None
+    ) -> tuple[Image | None, list[str]]:
+        """Return the image (None without a name) and warnings about its platform."""
         wanted = parse_platform(platform) if platform else None
         if not name:
             return None, []
@@ -150,21 +153,22 @@ class Creator(ContainerVerb):
 
     def _find_image(self, name: str, platform: Platform | None) -> tuple[Image, list[str]]:
         image = self.images.resolve(name, platform)
-        return image, _platform_warnings(image, is_asked=platform is not None)
+        return image, _warn_of_platform(image, is_asked=platform is not None)
 
     # --- everything that can be known beforehand --------------------------------------------------
 
     async def _resolve(
         self, identifier: ContainerId, request: CreateRequest, image: Image | None
     ) -> tuple[Container, list[MountPlan]]:
+        """Build the container's record, and plan its mounts and networks."""
         host = resolve.complete_host(resolve.asked_host(request), self.defaults)
         config = resolve.merge_config(
             request,
             image.spec.config if image else ImageRunConfig(),
-            hostname=self._default_hostname(identifier, host),
+            hostname=self._choose_hostname(identifier, host),
         )
         host = self._pin_namespaces(host)
-        plans = plan_mounts(config, host, self._mounts_of)
+        plans = plan_mounts(config, host, self._get_mounts)
         endpoints = request.NetworkingConfig.EndpointsConfig or {}
         networks = await plan_networks(self.networking.service, config, host, endpoints)
         container = Container(
@@ -177,8 +181,8 @@ class Creator(ContainerVerb):
             host=host,
             argv=resolve.argv(config),
             networks=networks,
-            links=self._links(host),
-            log_path=self._log_path(identifier, host),
+            links=self._resolve_links(host),
+            log_path=self._choose_log_path(identifier, host),
             asked_labels=tuple(request.Labels or ()),
         )
         return container, plans
@@ -186,6 +190,7 @@ class Creator(ContainerVerb):
     def _settle_binds(
         self, plans: Sequence[MountPlan], read_only_below: bool
     ) -> tuple[list[MountPlan], list[str]]:
+        """Check the binds' sources and choose their propagation; also return warnings. Blocks."""
         found, warnings = [], []
         for plan in plans:
             point, warning = self.host_binds.settle(plan.point)
@@ -196,18 +201,18 @@ class Creator(ContainerVerb):
             warnings += [warning] if warning else []
         return found, warnings
 
-    def _log_path(self, identifier: ContainerId, host: HostSettings) -> str:
-        """Empty when a driver keeps no file."""
+    def _choose_log_path(self, identifier: ContainerId, host: HostSettings) -> str:
+        """Return the path of the log file; "" if the log driver writes none."""
         has_file = writes_file(host.LogConfig.Type, host.LogConfig.Config)
         return str(self.paths.log(identifier)) if has_file else ""
 
-    def _default_hostname(self, identifier: ContainerId, host: HostSettings) -> str:
+    def _choose_hostname(self, identifier: ContainerId, host: HostSettings) -> str:
         if host.NetworkMode == "host":
             return self.hostname
         return "" if container_of(host.NetworkMode) is not None else short(identifier)
 
     def _pin_namespaces(self, host: HostSettings) -> HostSettings:
-        """Modes that name another container keep its id: names may change hands."""
+        """Replace names in `container:<name>` modes by ids, since names may change hands."""
         changes: dict[str, Any] = {}
         for field, must_exist in (("NetworkMode", False), ("IpcMode", True), ("PidMode", True)):
             name = container_of(getattr(host, field))
@@ -220,14 +225,14 @@ class Creator(ContainerVerb):
                 raise InvalidArgument(f"No such container: {name}")
         return replace(host, **changes)
 
-    def _mounts_of(self, name: str) -> Sequence[MountPoint]:
+    def _get_mounts(self, name: str) -> Sequence[MountPoint]:
         try:
             return self.registry.get(name).mounts
         except NoSuchContainer as error:
             raise InvalidArgument(error.message) from error
 
-    def _links(self, host: HostSettings) -> tuple[Link, ...]:
-        """Of the default bridge; user-defined networks resolve links by name, whenever it comes."""
+    def _resolve_links(self, host: HostSettings) -> tuple[Link, ...]:
+        """Resolve `--link` on the default bridge; user-defined networks resolve links by DNS."""
         if host.NetworkMode not in {BRIDGE, HOST, NONE}:
             return ()
         found = []
@@ -254,6 +259,7 @@ class Creator(ContainerVerb):
         mounts: Sequence[Sequence[MountPlan]],
         held: ExitStack,
     ) -> None:
+        """Make volumes, homes and snapshots, then commit the records; undo all on failure."""
         async with AsyncExitStack() as undo:
             whole = []
             for container, plans in zip(containers, mounts, strict=True):
@@ -278,6 +284,7 @@ class Creator(ContainerVerb):
     async def _hold_images(
         self, identifier: ContainerId, plans: Sequence[MountPlan], held: ExitStack
     ) -> list[MountPlan]:
+        """Resolve the images of image mounts, and keep them from gc until `held` is closed."""
         points = [plan.point for plan in plans]
         if not any(point.type == IMAGE for point in points):
             return list(plans)
@@ -313,7 +320,7 @@ class Creator(ContainerVerb):
         return points
 
     def _prepare(self, containers: Sequence[Container]) -> list[Container]:
-        """Those in which there is something to `_fill`."""
+        """Make homes and snapshots; return the containers that still need `_fill`."""
         for container in containers:
             self.paths.home(container.id).mkdir(parents=True, mode=0o710)
         self.rootfs.prepare({container.id: container.chain_id for container in containers})
@@ -333,7 +340,7 @@ class Creator(ContainerVerb):
             await self.workers.run(shutil.rmtree, home, ignore_errors=True)
 
     def _fill(self, container: Container, root: Path) -> None:
-        """Make the working directory; empty volumes get what the image has at their places."""
+        """Make the working directory, and fill empty volumes with the image's files."""
         if container.config.WorkingDir:
             workdir.ensure(root, container.config.WorkingDir)
         for point in container.mounts:
@@ -351,8 +358,8 @@ class Creator(ContainerVerb):
                 self.volume_store.copy_up(volume, source, subpath=point.subpath, ids=ids)
 
 
-def _platform_warnings(image: Image, *, is_asked: bool) -> list[str]:
-    """For an image that isn't for this machine: that it was taken, and what it lacks to run."""
+def _warn_of_platform(image: Image, *, is_asked: bool) -> list[str]:
+    """Warn if the image is for another platform, and if this machine can't run it."""
     if not image.spec.architecture:
         return []
     found, host = image.spec.platform, host_platform()
@@ -366,7 +373,7 @@ def _platform_warnings(image: Image, *, is_asked: bool) -> list[str]:
     return [*warnings, reason] if reason else warnings
 
 
-def _discarded_ports(container: Container) -> list[str]:
+def _warn_of_ports(container: Container) -> list[str]:
     if container.host.NetworkMode == "host" and container.host.PortBindings:
         return ["Published ports are discarded when using host network mode"]
     return []

@@ -13,6 +13,7 @@ PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 def build(config: ContainerConfig, *, links: Sequence[str], home: str) -> tuple[str, ...]:
+    """Return the variables as `NAME=value`; `links` are those of linked containers."""
     base = [f"PATH={PATH}", f"HOSTNAME={config.Hostname}"]
     if config.Tty:
         base.append("TERM=xterm")

@@ -1,12 +1,11 @@
-"""Binds of what belongs to an engine: the socket of its API, and the directory of its data.
+"""Binds of an engine's own files: the socket of its API, and the directory of its data.
 
-Portainer, Traefik and their kind are given /var/run/docker.sock, log shippers the folder of all
-containers' logs. On a machine without dockerd's files `-v` would make an empty directory of such a
-name, which helps nobody and later stands in dockerd's way. Who asks for them here may use this
-engine already, so the container gets what this engine has in their place.
+Portainer and Traefik are given /var/run/docker.sock, log shippers the folder of all containers'
+logs. Without dockerd, `-v` would make an empty directory of that name, which helps nobody and later
+stands in dockerd's way. So the container gets this engine's socket or folder instead.
 
-Where a container sees the engine's own mounts, their end must reach it (rslave): a copy of its own
-would keep the files of removed containers.
+If a container sees the engine's own mounts, unmounts must reach it (rslave): a private copy would
+keep the files of removed containers.
 """
 
 from pathlib import Path
@@ -34,14 +33,14 @@ class NotPassedOn(InvalidArgument):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostBinds:
-    """`socket` is where this engine listens, None if only by TCP."""
+    """Settles the sources of binds. `socket` is this engine's; None if it has only TCP."""
 
     data_root: Path
     exec_root: Path
     socket: Path | None
 
     def settle(self, point: MountPoint) -> tuple[MountPoint, str]:
-        """With its source and propagation, and a warning or "". Blocks.
+        """Return the mount with its final source and propagation, and a warning or "". Blocks.
 
         Raises NoBindSource, NotPassedOn.
         """
@@ -55,10 +54,10 @@ class HostBinds:
             )
             asked = point.source if point.source in DOCKER_SOCKETS else ""  # audits look for it
             point = replace(point, source=str(own), asked_source=asked, create_source=False)
-        return replace(point, propagation=self._propagation(point)), warning
+        return replace(point, propagation=self._choose_propagation(point)), warning
 
     def _find_own(self, source: str) -> Path | None:
-        """What stands here for a file of dockerd's; None for everything else."""
+        """Return this engine's counterpart of one of dockerd's paths; None for other paths."""
         if source in DOCKER_SOCKETS:
             if self.socket is None:
                 raise NoBindSource(source)
@@ -69,7 +68,7 @@ class HostBinds:
                 return own if own.exists() else None
         return None
 
-    def _propagation(self, point: MountPoint) -> str:
+    def _choose_propagation(self, point: MountPoint) -> str:
         source = Path(point.source)
         passed_on = point.propagation.removeprefix("r") in {"slave", "shared"}
         if point.propagation and not passed_on and _overlap(source, self.data_root):

@@ -1,4 +1,4 @@
-"""What the runtime and the log drivers refuse in a request for a container."""
+"""Checks a new container's settings against the runtime and the log drivers."""
 
 from collections.abc import Sequence
 
@@ -20,7 +20,7 @@ class RuntimeChecks:
     remapping: Remapping = NO_REMAPPING
 
     def check(self, host: HostSettings) -> Sequence[str]:
-        """Warnings; raises InvalidArgument."""
+        """Check runtime, security options, log driver and limits; return warnings."""
         self.runtimes.get(host.Runtime)
         security_options.check(host.SecurityOpt)
         self.remapping.check(host)

@@ -28,7 +28,7 @@ IMAGE = "image"
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class ImageMounts:
-    """Mounting and unmounting block: in workers, one step per container at a time (its start)."""
+    """Mounts the images that a container's mounts name, for the time of a run."""
 
     images: ImageStore
     snapshots: Snapshotter
@@ -41,7 +41,7 @@ class ImageMounts:
     def named(
         self, identifier: ContainerId, points: Sequence[MountPoint]
     ) -> Iterator[list[MountPoint]]:
-        """The points with their images found; those stay until the block ends. Blocks.
+        """Yield the mounts with their images resolved, which gc spares meanwhile. Blocks.
 
         Raises NoSuchImage.
         """
@@ -49,13 +49,13 @@ class ImageMounts:
             found = []
             for number, point in enumerate(points):
                 if point.type == IMAGE:
-                    point = self._found(point, identifier, number)
+                    point = self._resolve(point, identifier, number)
                     if point.chain_id:
                         lease.add_snapshot(point.chain_id)
                 found.append(point)
             yield found
 
-    def _found(self, point: MountPoint, identifier: ContainerId, number: int) -> MountPoint:
+    def _resolve(self, point: MountPoint, identifier: ContainerId, number: int) -> MountPoint:
         source = str(self.paths.image_mount(identifier, number))
         if point.image_id:  # inherited (`--volumes-from`)
             return replace(point, source=source)
@@ -63,8 +63,8 @@ class ImageMounts:
         return replace(point, source=source, image_id=image.id, chain_id=str(image.chain_id or ""))
 
     async def acquire(self, container: Container) -> None:
-        """Everything or nothing."""
-        if _image_points(container):
+        """Mount the container's images, all or none."""
+        if _list_image_mounts(container):
             try:
                 await self.workers.run(self._mount_all, container)
             except BaseException:
@@ -72,12 +72,12 @@ class ImageMounts:
                 raise
 
     async def release(self, container: Container) -> None:
-        """Idempotent."""
-        if _image_points(container):
+        """Unmount the container's images. Idempotent."""
+        if _list_image_mounts(container):
             await self.workers.run(self._unmount_all, container.id)
 
     def clean(self, running: set[ContainerId]) -> None:
-        """At start: what no running container uses. Blocks."""
+        """Unmount the images of containers that don't run. At start; blocks."""
         if self.paths.image_mounts.exists():
             for folder in self.paths.image_mounts.iterdir():
                 if folder.name not in running:
@@ -104,5 +104,5 @@ class ImageMounts:
             folder.rmdir()
 
 
-def _image_points(container: Container) -> list[MountPoint]:
+def _list_image_mounts(container: Container) -> list[MountPoint]:
     return [point for point in container.mounts if point.type == IMAGE]

@@ -25,7 +25,7 @@ Port = tuple[int, str]
 
 
 def parse_link(text: str) -> tuple[str, str]:
-    """`name:alias` or `name`; also the form that inspect shows, `/name:/parent/alias`."""
+    """Return name and alias of `name:alias`, `name` or `/name:/parent/alias`."""
     if not text:
         raise InvalidArgument("empty string specified for links")
     parts = text.split(":")
@@ -38,9 +38,9 @@ def parse_link(text: str) -> tuple[str, str]:
 
 
 def link_rules(source: Container, target: Container, owner: Container) -> list[LinkRule]:
-    """What a link opens on a bridge that is closed within: the ports that the target exposes.
+    """Return the rules that open the target's exposed ports on a bridge with `icc=false`.
 
-    `owner` is the container whose addresses the target has, mostly itself.
+    `owner` is the container whose network the target uses, mostly itself.
     """
     source_ip, target_ip = bridge_address(source), bridge_address(owner)
     if not source_ip or not target_ip:
@@ -52,7 +52,7 @@ def link_rules(source: Container, target: Container, owner: Container) -> list[L
 
 
 def bridge_address(container: Container) -> str:
-    """In the default bridge; "" if it isn't there."""
+    """Return the container's IPv4 address on the default bridge; "" if it has none."""
     attachment = container.networks.get(BRIDGE)
     return attachment.endpoint.ipv4 if attachment and attachment.endpoint else ""
 
@@ -62,7 +62,7 @@ def link_view(container: Container, target: Container, alias: str) -> str:
 
 
 def hosts_entry(target: Container, alias: str) -> str:
-    """The names after the address; each only once."""
+    """Return the names for the target's line in /etc/hosts, each once."""
     names = dict.fromkeys((alias, target.config.Hostname or short(target.id), target.name))
     return " ".join(names)
 
@@ -70,15 +70,15 @@ def hosts_entry(target: Container, alias: str) -> str:
 def environment(
     parent: Container, target: Container, alias: str, *, address: str, ports: Sequence[Port]
 ) -> list[str]:
-    """The variables of one link. `ports` are those that the target exposes."""
+    """Return the variables of one link. `ports` are the target's exposed ports."""
     prefix = alias.replace("-", "_").upper()
     found = []
     ordered = sorted(ports, key=lambda port: (port[1] != "tcp", port[0]))
     if ordered:
         number, proto = ordered[0]
         found.append(f"{prefix}_PORT={proto}://{address}:{number}")
-    for run in _consecutive(ordered):
-        found += _port_block(prefix, address, run)
+    for run in _group_consecutive(ordered):
+        found += _describe_ports(prefix, address, run)
     found.append(f"{prefix}_NAME=/{parent.name}/{alias}")
     for entry in target.config.Env or ():
         name, equals, value = entry.partition("=")
@@ -87,7 +87,7 @@ def environment(
     return found
 
 
-def _port_block(prefix: str, address: str, run: Sequence[Port]) -> Iterator[str]:
+def _describe_ports(prefix: str, address: str, run: Sequence[Port]) -> Iterator[str]:
     if len(run) > 1:
         (start, proto), (end, _) = run[0], run[-1]
         base = f"{prefix}_PORT_{start}_{proto.upper()}"
@@ -103,7 +103,7 @@ def _port_block(prefix: str, address: str, run: Sequence[Port]) -> Iterator[str]
         yield f"{base}_PROTO={proto}"
 
 
-def _consecutive(ports: Sequence[Port]) -> Iterator[list[Port]]:
-    """Runs of neighbouring numbers of one protocol."""
+def _group_consecutive(ports: Sequence[Port]) -> Iterator[list[Port]]:
+    """Yield runs of neighbouring ports of one protocol."""
     for _, run in groupby(enumerate(ports), key=lambda item: (item[1][1], item[1][0] - item[0])):
         yield [port for _, port in run]

@@ -1,8 +1,8 @@
-"""Where a mount really ends: links lead it elsewhere than its name says.
+"""Finds the real destination of a mount, which symlinks may lead elsewhere than its name says.
 
-The runtime follows links of the image and of what is mounted before. So does this, in the same
-order, without mounting anything. Who may write to a volume meanwhile can still change its links;
-the runtime keeps every mount inside of the container in any case.
+The runtime follows the links of the image and of earlier mounts. So does this module, in the same
+order, without mounting anything. A volume's users can still change its links meanwhile; the runtime
+keeps every mount inside the container in any case.
 """
 
 import os
@@ -15,22 +15,24 @@ Parts = tuple[str, ...]
 
 
 class Places:
-    """`rootfs` with the mounts that are there already; `None` stands for an empty file system."""
+    """A model of `rootfs` with the mounts added so far."""
 
     def __init__(self, rootfs: Path) -> None:
         self._sources: dict[Parts, str | None] = {(): str(rootfs)}
 
     def add(self, destination: str, source: str | None) -> str:
-        """The container's own name of the place where this mount ends."""
+        """Add a mount (source None: an empty file system); return its real path in the
+        container.
+        """
         place = tuple(
-            follow_links(destination, lambda found: _link_at(self._sources, tuple(found)))
+            follow_links(destination, lambda found: _read_link(self._sources, tuple(found)))
         )
         self._sources[place] = source
         return "/" + "/".join(place)
 
 
-def _link_at(sources: Mapping[Parts, str | None], place: Parts) -> str | None:
-    """What the link there says; None for anything else. A mount point itself is no link."""
+def _read_link(sources: Mapping[Parts, str | None], place: Parts) -> str | None:
+    """Return the target of the symlink at `place`; None for other files and mount points."""
     if place in sources:
         return None
     covered = next(length for length in range(len(place), -1, -1) if place[:length] in sources)

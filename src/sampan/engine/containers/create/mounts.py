@@ -45,7 +45,7 @@ class InvalidMount(InvalidArgument):
 
 
 class NoBindSource(InvalidMount):
-    """`-v` would have made the directory, `--mount` is for what is there."""
+    """The source of a `--mount` bind is missing; only `-v` makes missing directories."""
 
     def __init__(self, source: str) -> None:
         super().__init__(
@@ -70,7 +70,7 @@ def plan_mounts(
     host: HostSettings,
     mounts_of: Callable[[str], Iterable[MountPoint]],
 ) -> list[MountPlan]:
-    """`mounts_of` gives the mounts of another container (raises NotFound)."""
+    """Resolve all mounts of a new container. `mounts_of` returns another container's."""
     found: dict[str, MountPlan] = {}
     for text in host.VolumesFrom or ():
         for point in _inherit(text, mounts_of):
@@ -81,14 +81,14 @@ def plan_mounts(
         if plan.point.destination in own:
             raise InvalidArgument(f"Duplicate mount point: {plan.point.destination}")
         own[plan.point.destination] = plan
-    tmpfs = {_destination("tmpfs", path) for path in host.Tmpfs or ()}
+    tmpfs = {_parse_destination("tmpfs", path) for path in host.Tmpfs or ()}
     for path in sorted(tmpfs):
         if path in own:
             raise InvalidArgument(f"Duplicate mount point: {path}")
         found.pop(path, None)
     found.update(own)
     for path in sorted(config.Volumes or ()):
-        destination = _destination("volume", "/" + path.partition(":")[0])
+        destination = _parse_destination("volume", "/" + path.partition(":")[0])
         if destination not in found and destination not in tmpfs:
             point = MountPoint(
                 "volume", destination, driver=host.VolumeDriver, copy_up=True, own=True
@@ -98,7 +98,7 @@ def plan_mounts(
 
 
 def _check_no_nul(point: MountPoint) -> None:
-    """The kernel's names end there."""
+    """Refuse paths with a NUL, at which the kernel would cut them."""
     if "\0" in f"{point.source}{point.destination}{point.subpath}":
         raise InvalidMount(point.type, "paths can't contain null characters")
 
@@ -114,10 +114,11 @@ def _read_requested(host: HostSettings) -> Iterable[MountPlan]:
 
 
 def _inherit(text: str, mounts_of: Callable[[str], Iterable[MountPoint]]) -> Iterable[MountPoint]:
+    """Yield the mounts that one `--volumes-from` takes from another container."""
     if not text:
         raise InvalidArgument("volumes-from specification cannot be an empty string")
     name, _, mode = text.partition(":")
-    words = _mode_words(mode)
+    words = _parse_mode(mode)
     if words & (_COPY | _PROPAGATION):
         raise InvalidMode(mode)
     for point in mounts_of(name):
@@ -135,7 +136,7 @@ def _inherit(text: str, mounts_of: Callable[[str], Iterable[MountPoint]]) -> Ite
 
 
 def parse_bind(text: str, *, driver: str = "") -> MountPoint:
-    """`[source:]destination[:mode]`."""
+    """Parse the `[source:]destination[:mode]` of `-v`."""
     parts = text.split(":")
     if len(parts) > 3 or not all(parts):
         raise InvalidVolumeSpec(text)
@@ -143,10 +144,10 @@ def parse_bind(text: str, *, driver: str = "") -> MountPoint:
         raise InvalidVolumeSpec(text)
     source = parts[0] if len(parts) > 1 else ""
     mode = parts[2] if len(parts) == 3 else ""
-    words = _mode_words(mode)
+    words = _parse_mode(mode)
     kind = "bind" if source.startswith("/") else "volume"
     try:
-        destination = _destination(kind, parts[1] if len(parts) > 1 else parts[0])
+        destination = _parse_destination(kind, parts[1] if len(parts) > 1 else parts[0])
         _check_words(kind, words)
     except InvalidMount as error:
         raise InvalidVolumeSpec(text, error.message) from error
@@ -184,8 +185,8 @@ def _is_mode(text: str) -> bool:
     return all(any(word in kind for kind in _KINDS) for word in words)
 
 
-def _mode_words(mode: str) -> set[str]:
-    """At most one word of each kind. Raises InvalidMode."""
+def _parse_mode(mode: str) -> set[str]:
+    """Split a mode such as `ro,z`. Raises InvalidMode for unknown or conflicting words."""
     if not mode:
         return set()
     words = mode.split(",")
@@ -202,13 +203,13 @@ def plan_mount(mount: Mount) -> MountPlan:
         raise InvalidMount(mount.Type, "field Target must not be empty")
     match mount.Type:
         case "bind":
-            return _bind_plan(mount)
+            return _plan_bind(mount)
         case "volume":
-            return _volume_plan(mount)
+            return _plan_volume(mount)
         case "tmpfs":
-            return _tmpfs_plan(mount)
+            return _plan_tmpfs(mount)
         case "image":
-            return _image_plan(mount)
+            return _plan_image(mount)
     raise InvalidMount(mount.Type, "mount type unknown")
 
 
@@ -218,7 +219,7 @@ def _forbid(mount: Mount, *names: str) -> None:
             raise InvalidMount(mount.Type, f"field {name} must not be specified")
 
 
-def _bind_plan(mount: Mount) -> MountPlan:
+def _plan_bind(mount: Mount) -> MountPlan:
     if not mount.Source:
         raise InvalidMount("bind", "field Source must not be empty")
     _forbid(mount, "VolumeOptions", "TmpfsOptions", "ImageOptions")
@@ -234,7 +235,7 @@ def _bind_plan(mount: Mount) -> MountPlan:
     create = bool(options and options.CreateMountpoint)
     point = MountPoint(
         "bind",
-        _destination("bind", mount.Target),
+        _parse_destination("bind", mount.Target),
         source=normpath(mount.Source),
         rw=not mount.ReadOnly,
         propagation=options.Propagation if options else "",
@@ -246,7 +247,7 @@ def _bind_plan(mount: Mount) -> MountPlan:
 
 
 def _check_forced(mount: Mount, options: MountBindOptions) -> None:
-    """`bind-recursive=readonly`: better none than one with something writable below."""
+    """Refuse `bind-recursive=readonly` where a mount below could stay writable."""
     if options.ReadOnlyNonRecursive or options.NonRecursive:
         raise InvalidMount("bind", "ReadOnlyForceRecursive conflicts with the other modes")
     if not mount.ReadOnly:
@@ -258,12 +259,12 @@ def _check_forced(mount: Mount, options: MountBindOptions) -> None:
 
 
 def recursive_attributes() -> bool:
-    """mount_setattr(2) came with Linux 5.12."""
+    """Return whether the kernel has mount_setattr(2), which came with Linux 5.12."""
     major, minor = os.uname().release.split(".")[:2]
     return (int(major), int(minor)) >= (5, 12)
 
 
-def _volume_plan(mount: Mount) -> MountPlan:
+def _plan_volume(mount: Mount) -> MountPlan:
     _forbid(mount, "BindOptions", "TmpfsOptions", "ImageOptions")
     options = mount.VolumeOptions
     driver = options.DriverConfig if options else None
@@ -273,7 +274,7 @@ def _volume_plan(mount: Mount) -> MountPlan:
         _check_subpath("volume", options.Subpath)
     point = MountPoint(
         "volume",
-        _destination("volume", mount.Target),
+        _parse_destination("volume", mount.Target),
         name=mount.Source,
         driver=driver.Name if driver else "",
         mode="z",
@@ -289,7 +290,7 @@ def _volume_plan(mount: Mount) -> MountPlan:
     )
 
 
-def _tmpfs_plan(mount: Mount) -> MountPlan:
+def _plan_tmpfs(mount: Mount) -> MountPlan:
     _forbid(mount, "BindOptions", "VolumeOptions", "ImageOptions", "Source")
     options = mount.TmpfsOptions
     words = []
@@ -302,14 +303,14 @@ def _tmpfs_plan(mount: Mount) -> MountPlan:
     words += ["=".join(pair) for pair in (options.Options if options else None) or ()]
     point = MountPoint(
         "tmpfs",
-        _destination("tmpfs", mount.Target),
+        _parse_destination("tmpfs", mount.Target),
         rw=not mount.ReadOnly,
-        options=_with_tmpfs_defaults(words),
+        options=_add_tmpfs_defaults(words),
     )
     return MountPlan(point)
 
 
-def _image_plan(mount: Mount) -> MountPlan:
+def _plan_image(mount: Mount) -> MountPlan:
     _forbid(mount, "BindOptions", "VolumeOptions", "TmpfsOptions")
     if not mount.Source:
         raise InvalidMount("image", "field Source must not be empty")
@@ -318,7 +319,7 @@ def _image_plan(mount: Mount) -> MountPlan:
         _check_subpath("image", subpath)
     point = MountPoint(
         "image",
-        _destination("image", mount.Target),
+        _parse_destination("image", mount.Target),
         name=mount.Source,
         rw=False,
         subpath=subpath,
@@ -332,17 +333,17 @@ def _check_subpath(kind: str, subpath: str) -> None:
 
 
 def tmpfs_options(text: str) -> tuple[str, ...]:
-    """`--tmpfs path:options`: the defaults, then what was asked."""
-    return _with_tmpfs_defaults([word for word in text.split(",") if word])
+    """Return the mount options of `--tmpfs path:options`: defaults, then the given ones."""
+    return _add_tmpfs_defaults([word for word in text.split(",") if word])
 
 
-def _with_tmpfs_defaults(words: list[str]) -> tuple[str, ...]:
-    """A default goes when its opposite is asked for: to crun the no- word wins, wherever it is."""
+def _add_tmpfs_defaults(words: list[str]) -> tuple[str, ...]:
+    """Prepend the defaults whose opposite isn't given: for crun a no- word always wins."""
     defaults = (word for word in _TMPFS_DEFAULTS if word.removeprefix("no") not in words)
     return (*defaults, *words)
 
 
-def _destination(kind: str, path: str) -> str:
+def _parse_destination(kind: str, path: str) -> str:
     if not path.startswith("/"):
         raise InvalidMount(kind, f"invalid mount path: '{path}' mount path must be absolute")
     clean = "/" + normpath(path).lstrip("/")

@@ -52,7 +52,7 @@ class InvalidName(InvalidArgument):
 
 
 def check_name(name: str) -> str:
-    """The name without its slash. Raises InvalidName."""
+    """Return a valid container name without its slash. Raises InvalidName."""
     check_length("container name", name)
     if _NAME.fullmatch(name) is None:
         raise InvalidName(name)
@@ -66,7 +66,7 @@ def check_length(kind: str, name: str) -> None:
 
 
 def random_name(is_taken: Callable[[str], bool]) -> str:
-    """A free one; a number is added when luck fails."""
+    """Return a free `adjective_surname`, with a number if several tries fail."""
     for attempt in range(8):
         name = f"{secrets.choice(ADJECTIVES)}_{secrets.choice(SURNAMES)}"
         if attempt > 4:

@@ -1,14 +1,14 @@
-"""Which networks a new container is in, and what it asks of each.
+"""Plans the networks of a new container, and its settings in each.
 
 mode            networks of the record
-bridge, <name>  the endpoints asked for, the mode's first; without any the mode's
+bridge, <name>  the requested endpoints, the mode's first; without any the mode's
 none            "none"
 host            "host"
 container:<x>   none
 any             none with `NetworkDisabled`: a sandbox with nothing but loopback
 
-Endpoints that are given are all there is, as with dockerd: a mode that nobody chose must not open
-the container to the default bridge as well.
+If endpoints are given, the container gets no others, as with dockerd: a mode that nobody chose must
+not open it to the default bridge as well.
 """
 
 from collections.abc import Mapping
@@ -33,9 +33,9 @@ async def plan_networks(
     host: HostSettings,
     asked: Mapping[str, EndpointSettings],
 ) -> dict[str, Attachment]:
-    """By the names that they have now.
+    """Return the container's networks by their present names, the main one first.
 
-    A network that doesn't exist yet stays under the name asked for: the start finds out.
+    A network that doesn't exist yet stays under the requested name: the start looks it up.
     """
     shared = container_of(host.NetworkMode) is not None
     if config.NetworkDisabled:
@@ -58,14 +58,14 @@ async def plan_networks(
         if network is not None and settings != EndpointSettings():
             await known.check(endpoint_request(network.id, settings, config, host))
         found[key] = Attachment(network.id if network else "", settings)
-    main = await _main(known, host.NetworkMode, found)
+    main = await _find_main_name(known, host.NetworkMode, found)
     if {HOST, NONE} & {main, *found} and set(found) != {main}:
         raise InvalidArgument(
             "conflicting options: cannot attach both user-defined and non-user-defined "
             "network-modes"
         )
     ordered = {key: found[key] for key in sorted(found, key=lambda key: key != main)}
-    return _with_mac(ordered, config, main)
+    return _apply_mac(ordered, config, main)
 
 
 async def find_network(known: NetworkService, text: str) -> Network | None:
@@ -75,8 +75,8 @@ async def find_network(known: NetworkService, text: str) -> Network | None:
         return None
 
 
-async def _main(known: NetworkService, mode: str, found: Mapping[str, Attachment]) -> str:
-    """The name that the mode's network has."""
+async def _find_main_name(known: NetworkService, mode: str, found: Mapping[str, Attachment]) -> str:
+    """Return the name of the network that `mode` gives by name or id."""
     if mode in found:
         return mode
     network = await find_network(known, mode)
@@ -94,7 +94,7 @@ def endpoint_request(
         aliases=tuple(asked.Aliases or ()),
         ipv4=addressing.IPv4Address if addressing else "",
         ipv6=addressing.IPv6Address if addressing else "",
-        mac=_usual_mac(asked.MacAddress),
+        mac=_normalise_mac(asked.MacAddress),
         driver_opts=asked.DriverOpts or {},
         gw_priority=asked.GwPriority,
         links=tuple(parse_link(text) for text in asked.Links or ()),
@@ -104,14 +104,14 @@ def endpoint_request(
     )
 
 
-def _usual_mac(text: str) -> str:
+def _normalise_mac(text: str) -> str:
     return text.lower().replace("-", ":")
 
 
-def _with_mac(
+def _apply_mac(
     found: dict[str, Attachment], config: ContainerConfig, main: str
 ) -> dict[str, Attachment]:
-    """`Config.MacAddress` of old clients is the main network's, or the only one's."""
+    """Move the `Config.MacAddress` of old clients to the main network, or the only one."""
     macs = {config.MacAddress, *(one.asked.MacAddress for one in found.values())} - {""}
     if macs and {HOST, NONE} & set(found):
         raise InvalidArgument("conflicting options: mac-address and the network mode")
@@ -123,7 +123,7 @@ def _with_mac(
             "HostConfig.NetworkMode must match the identity of a network in "
             "NetworkSettings.Networks"
         )
-    if _usual_mac(first.asked.MacAddress) not in {"", _usual_mac(config.MacAddress)}:
+    if _normalise_mac(first.asked.MacAddress) not in {"", _normalise_mac(config.MacAddress)}:
         raise InvalidArgument(
             "the container-wide MAC address must match the endpoint-specific MAC address for the "
             "main network, or be left empty"

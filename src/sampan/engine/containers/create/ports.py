@@ -14,7 +14,7 @@ class InvalidPort(InvalidArgument):
 
 
 def parse_range(text: str, *, within: str) -> tuple[int, int]:
-    """`8080` or `8080-8090`; `within` is what the message quotes."""
+    """Parse `8080` or `8080-8090` into first and last; errors quote `within`."""
     try:
         return read_range(text)
     except ValueError as error:
@@ -22,7 +22,7 @@ def parse_range(text: str, *, within: str) -> tuple[int, int]:
 
 
 def parse_port(text: str) -> tuple[int, int, str]:
-    """`80/tcp`, `80`, `8000-8010/udp` -> first, last, protocol."""
+    """Parse `80/tcp`, `80` or `8000-8010/udp` into first port, last port and protocol."""
     number, _, proto = text.partition("/")
     proto = proto.lower() or "tcp"
     if proto not in PROTOCOLS:
@@ -31,7 +31,7 @@ def parse_port(text: str) -> tuple[int, int, str]:
 
 
 def port_requests(config: ContainerConfig, host: HostSettings) -> Iterator[PortRequest]:
-    """What is to be published: the bindings, and with `-P` every other exposed port."""
+    """Yield the ports to publish: the bindings, and with `-P` every other exposed port."""
     bound = set()
     for text, bindings in sorted((host.PortBindings or {}).items()):
         first, _, proto = parse_port(text)
@@ -39,7 +39,7 @@ def port_requests(config: ContainerConfig, host: HostSettings) -> Iterator[PortR
             raise InvalidPort(text)
         bound.add((first, proto))
         for binding in bindings or [PortBinding()]:
-            yield _request(first, proto, binding)
+            yield _parse_binding(first, proto, binding)
     if host.PublishAllPorts:
         for text in sorted(config.ExposedPorts or {}):
             first, last, proto = parse_port(text)
@@ -48,7 +48,7 @@ def port_requests(config: ContainerConfig, host: HostSettings) -> Iterator[PortR
                     yield PortRequest(proto=proto, container_port=number)
 
 
-def _request(port: int, proto: str, binding: PortBinding) -> PortRequest:
+def _parse_binding(port: int, proto: str, binding: PortBinding) -> PortRequest:
     start, end = 0, 0
     if binding.HostPort:
         start, end = parse_range(binding.HostPort, within=binding.HostPort)
@@ -67,7 +67,7 @@ def _request(port: int, proto: str, binding: PortBinding) -> PortRequest:
 
 
 def exposed(config: ContainerConfig, host: HostSettings) -> list[tuple[int, str]]:
-    """Every port that the container declares, by number: exposed or published."""
+    """Return the container's exposed and published ports as (number, protocol), sorted."""
     found: set[tuple[int, str]] = set()
     for text in (*(config.ExposedPorts or ()), *(host.PortBindings or ())):
         try:
@@ -81,7 +81,7 @@ def exposed(config: ContainerConfig, host: HostSettings) -> list[tuple[int, str]
 def bindings_view(
     ports: tuple[PublishedPort, ...], declared: list[tuple[int, str]]
 ) -> dict[str, list[PortBinding] | None]:
-    """`NetworkSettings.Ports` of a running container: null for a port that isn't published."""
+    """Return `NetworkSettings.Ports` of a running container; None for unpublished ports."""
     found: dict[str, list[PortBinding] | None] = {
         f"{port}/{proto}": None for port, proto in declared
     }

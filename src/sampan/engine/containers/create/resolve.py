@@ -1,8 +1,8 @@
-"""What a container runs: the request completed by the image's config and the engine's defaults.
+"""Completes a container's request from its image's config and the engine's defaults. Pure.
 
-Pure. The rules are Docker's: what the request says wins, member by member; environment and labels
-are united key by key; a request that sets an entrypoint doesn't get the image's command; an
-entrypoint of one empty string means none.
+The rules are Docker's: the request wins, member by member; environment and labels are united key by
+key; a request that sets an entrypoint doesn't get the image's command; an entrypoint of one empty
+string means none.
 """
 
 import posixpath
@@ -30,14 +30,14 @@ NO_IMAGE = Digest("")  # containers made without an image
 
 
 def tidy_path(text: str) -> str:
-    """As Go cleans a path: `/tmp/` is `/tmp`."""
+    """Clean a path as Go does: `/tmp/` becomes `/tmp`."""
     tidy = posixpath.normpath(text) if text else ""
     return tidy[1:] if tidy.startswith("//") else tidy
 
 
 @dataclass(frozen=True, slots=True)
 class Defaults:
-    """What the daemon's configuration and the host decide."""
+    """The defaults of containers, from the daemon's configuration and the host."""
 
     runtime: str = "crun"
     log_driver: str = "json-file"
@@ -56,7 +56,7 @@ class Defaults:
 def merge_config(
     request: CreateRequest, image: ImageRunConfig, *, hostname: str
 ) -> ContainerConfig:
-    """The `Config` of the container. Raises InvalidArgument when there's nothing to run."""
+    """Return the container's `Config`. Raises InvalidArgument if there is nothing to run."""
     own = {name: getattr(request, name) for name in ContainerConfig.__struct_fields__}
     entrypoint, command = merge_argv(request, image)
     if entrypoint == [""]:
@@ -90,7 +90,7 @@ def argv(config: ContainerConfig) -> tuple[str, ...]:
 def merge_argv(
     asked: ContainerConfig | ImageRunConfig, base: ImageRunConfig
 ) -> tuple[list[str] | None, list[str] | None]:
-    """Entrypoint and command. An empty entrypoint takes away that of `base`."""
+    """Return entrypoint and command; an empty entrypoint removes that of `base`."""
     entrypoint, command = asked.Entrypoint, asked.Cmd
     if not entrypoint:
         if not command:
@@ -130,13 +130,13 @@ def _merge_health(asked: HealthConfig | None, image: HealthSpec | None) -> Healt
 
 
 def asked_host(request: CreateRequest) -> HostSettings:
-    """With the runtime of old clients, who ask for it outside of HostConfig."""
+    """Return the request's `HostConfig`, with the runtime that old clients put beside it."""
     host = request.HostConfig
     return msgspec.structs.replace(host, Runtime=host.Runtime or request.Runtime)
 
 
 def complete_host(host: HostSettings, defaults: Defaults) -> HostSettings:
-    """`HostConfig` as inspect shows it: with every default filled in."""
+    """Fill in every default of a `HostConfig`, as inspect shows it."""
     unconfined = host.Privileged or "systempaths=unconfined" in (host.SecurityOpt or ())
     driver = host.LogConfig.Type or defaults.log_driver
     options = {**(host.LogConfig.Config or {})}
@@ -148,8 +148,8 @@ def complete_host(host: HostSettings, defaults: Defaults) -> HostSettings:
         "IpcMode": host.IpcMode or defaults.ipc_mode,
         "CgroupParent": host.CgroupParent or defaults.cgroup_parent,
         "Init": (defaults.init or None) if host.Init is None else host.Init,
-        "SecurityOpt": _security_options(host, defaults.security_options),
-        "CgroupnsMode": host.CgroupnsMode or _default_cgroupns(host, defaults),
+        "SecurityOpt": _merge_security_options(host, defaults.security_options),
+        "CgroupnsMode": host.CgroupnsMode or _choose_cgroupns(host, defaults),
         "Runtime": host.Runtime or defaults.runtime,
         "LogConfig": LogSettings(Type=driver, Config=options),
         "RestartPolicy": RestartSettings(
@@ -158,19 +158,25 @@ def complete_host(host: HostSettings, defaults: Defaults) -> HostSettings:
         ),
         "PortBindings": host.PortBindings or {},
         "ConsoleSize": host.ConsoleSize or [0, 0],
-        "MemorySwap": _memory_swap(host),
+        "MemorySwap": _choose_swap(host),
         "MemorySwappiness": None if host.MemorySwappiness == -1 else host.MemorySwappiness,
         "OomKillDisable": bool(host.OomKillDisable),
         "PidsLimit": host.PidsLimit if (host.PidsLimit or 0) > 0 else None,
-        "MaskedPaths": _paths(host.MaskedPaths, defaults.masked_paths, unconfined=unconfined),
-        "ReadonlyPaths": _paths(host.ReadonlyPaths, defaults.readonly_paths, unconfined=unconfined),
+        "MaskedPaths": _choose_paths(
+            host.MaskedPaths, defaults.masked_paths, unconfined=unconfined
+        ),
+        "ReadonlyPaths": _choose_paths(
+            host.ReadonlyPaths, defaults.readonly_paths, unconfined=unconfined
+        ),
     }
     return msgspec.structs.replace(host, **changes)
 
 
-def _security_options(host: HostSettings, defaults: tuple[str, ...]) -> list[str] | None:
-    """With those of the daemon that the container says nothing of. A privileged one isn't
-    filtered unless it asks for that itself."""
+def _merge_security_options(host: HostSettings, defaults: tuple[str, ...]) -> list[str] | None:
+    """Add the daemon's security options that the container doesn't set itself.
+
+    A privileged container doesn't get the daemon's seccomp profile.
+    """
     given = {text.replace(":", "=", 1).partition("=")[0] for text in host.SecurityOpt or ()}
     if host.Privileged:
         given.add("seccomp")
@@ -178,16 +184,16 @@ def _security_options(host: HostSettings, defaults: tuple[str, ...]) -> list[str
     return [*(host.SecurityOpt or ()), *added] if added else host.SecurityOpt
 
 
-def _default_cgroupns(host: HostSettings, defaults: Defaults) -> str:
+def _choose_cgroupns(host: HostSettings, defaults: Defaults) -> str:
     return defaults.privileged_cgroupns_mode if host.Privileged else defaults.cgroupns_mode
 
 
-def _memory_swap(host: HostSettings) -> int:
-    """Twice the memory when only that is limited, as Docker documents."""
+def _choose_swap(host: HostSettings) -> int:
+    """Return the swap limit: twice the memory if only that is limited, as in Docker."""
     return host.Memory * 2 if host.Memory > 0 and host.MemorySwap == 0 else host.MemorySwap
 
 
-def _paths(
+def _choose_paths(
     asked: list[str] | None, defaults: tuple[str, ...], *, unconfined: bool
 ) -> list[str] | None:
     if asked is not None:

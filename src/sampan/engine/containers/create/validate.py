@@ -38,7 +38,7 @@ class NoHostGateway(InvalidArgument):
 
 
 class NoSuchDevices(InvalidArgument):
-    """`--gpus` and its kin: dockerd's words, when no driver of devices is installed."""
+    """The refusal of `--gpus` and other device requests, in dockerd's words."""
 
     def __init__(self, asked: DeviceRequest) -> None:
         groups = " ".join(f"[{' '.join(group)}]" for group in asked.Capabilities or ())
@@ -49,7 +49,7 @@ class NoSuchDevices(InvalidArgument):
 
 
 def check_request(request: CreateRequest) -> None:
-    """Raises InvalidArgument with the first thing found wrong."""
+    """Raise InvalidArgument for the first mistake in a request."""
     if request == CreateRequest():
         raise InvalidArgument("config cannot be empty in order to create a container")
     check_config(request)
@@ -120,12 +120,12 @@ def check_host(config: ContainerConfig, host: HostSettings) -> None:
     if host.Cgroup:
         raise InvalidArgument(f"invalid cgroup specification: {host.Cgroup}")
     _check_modes(host)
-    for reason in _network_conflicts(config, host):
+    for reason in _list_network_conflicts(config, host):
         raise InvalidArgument(f"conflicting options: {reason}")
 
 
 def check_extra_host(entry: str) -> tuple[str, str]:
-    """`name:address` or `name=address`; the address may be "host-gateway"."""
+    """Parse `name:address` or `name=address`; the address may be "host-gateway"."""
     position = min((entry.find(mark) for mark in "=:" if mark in entry), default=-1)
     if position <= 0 or position == len(entry) - 1:
         raise InvalidArgument(f'bad format for add-host: "{entry}"')
@@ -173,7 +173,7 @@ def check_mac(text: str) -> None:
 
 
 def container_of(mode: str) -> str | None:
-    """The name in a mode `container:<name>`; None for other modes."""
+    """Return the name in a mode `container:<name>`; None for other modes."""
     return mode.removeprefix("container:") if mode.startswith("container:") else None
 
 
@@ -191,7 +191,7 @@ def _check_modes(host: HostSettings) -> None:
         raise InvalidArgument(f"invalid IPC mode: {host.IpcMode}")
 
 
-def _network_conflicts(config: ContainerConfig, host: HostSettings) -> Iterator[str]:
+def _list_network_conflicts(config: ContainerConfig, host: HostSettings) -> Iterator[str]:
     shared = container_of(host.NetworkMode) is not None
     if config.Hostname and host.UTSMode == "host":
         yield "hostname and the UTS mode"

@@ -9,7 +9,7 @@ from sampan.linux.beneath import make_dirs_beneath, open_beneath, resolve_beneat
 
 
 def is_in_layers(layers: Iterable[Path], path: str) -> bool:
-    """Whether the image surely has the directory: nothing needs to be mounted to know it."""
+    """Return whether one of the layers has the directory, without mounting them."""
     flags = os.O_PATH | os.O_DIRECTORY
     for layer in layers:
         try:
@@ -21,7 +21,7 @@ def is_in_layers(layers: Iterable[Path], path: str) -> bool:
 
 
 def ensure(rootfs: Path, path: str) -> None:
-    """Make it if the image doesn't have it. Raises InvalidArgument for anything else there."""
+    """Make the directory if it is missing. Raises InvalidArgument if a file is in the way."""
     found = resolve_beneath(rootfs, path)
     if found.is_dir():
         return

@@ -1,1 +1,1 @@
-"""What goes into containers and comes out: streams, execs, logs, files."""
+"""Input and output of containers: streams, execs, logs, files."""

@@ -48,7 +48,7 @@ class Archives(ContainerVerb):
     remapping: Remapping = NO_REMAPPING
 
     async def stat(self, text: str, path: str) -> PathStat:
-        """Raises NoSuchContainer, NoSuchPath and NoFolder."""
+        """Describe a path in a container. Raises NoSuchContainer, NoSuchPath and NoFolder."""
         container = self.registry.get(text)
         async with self.views.open(container) as root:
             return await self.workers.run(_stat, root, path, text)
@@ -56,10 +56,10 @@ class Archives(ContainerVerb):
     async def get(
         self, text: str, path: str, outlet: Outlet | None = None
     ) -> tuple[PathStat, AsyncIterator[bytes]]:
-        """The path's facts and a tar of it, as bridge.produced gives it. Raises NoSuchContainer and
-        NoSuchPath at once.
+        """Return a path's description and a tar stream of it (see bridge.produced).
 
-        Of a container that is removed meanwhile the tar ends with NoSuchContainer.
+        Raises NoSuchContainer and NoSuchPath at once. If the container is removed meanwhile, the
+        stream ends with NoSuchContainer.
         """
         container = self.registry.get(text)
         facts = await self.stat(text, path)
@@ -72,8 +72,10 @@ class Archives(ContainerVerb):
         async with self.views.open(container) as root:
             folder, name = await self.workers.run(_open_parent, root, path)
             try:
-                shown = _shown_name(path)
-                keep = _but_the_kernels(await self.workers.run(_inside, root, path), shown)
+                shown = _name_in_archive(path)
+                keep = _filter_kernel_files(
+                    await self.workers.run(_resolve_inside, root, path), shown
+                )
                 chunks = produced(
                     lambda out: write_path(folder, name, out, as_name=shown, keep=keep, ids=ids),
                     outlet,
@@ -107,7 +109,7 @@ class Archives(ContainerVerb):
         ids = self.remapping.ids(container)
         async with self.views.open(container, writing=True) as root:
             await self.workers.run(_check_directory, root, path, text)
-            _check_writable(container, await self.workers.run(_inside, root, path))
+            _check_writable(container, await self.workers.run(_resolve_inside, root, path))
             owner = None
             if as_user and container.config.User:
                 user = await self.workers.run(resolve_user, root, container.config.User)
@@ -127,21 +129,22 @@ class Archives(ContainerVerb):
         self.publish(container, "extract-to-dir")
 
 
-def _shown_name(path: str) -> str:
-    """What an archive of the path calls it; clients rename by this."""
+def _name_in_archive(path: str) -> str:
+    """Return the name that the path has in its archive; clients rename by it."""
     if path.rstrip("/").rpartition("/")[2] == ".":
         return "."
     return basename(normpath(f"/{path}")) or "/"
 
 
-def _inside(root: Path, path: str) -> Path:
-    """The container's own name of what the path leads to."""
+def _resolve_inside(root: Path, path: str) -> Path:
+    """Return the path in the container after all symlinks are followed."""
     return "/" / resolve_beneath(root, path).relative_to(root)
 
 
-def _but_the_kernels(place: Path, shown: str) -> Callable[[str], bool]:
-    """Whether a name in the archive of `place`, called `shown` there, is a file of the container:
-    what the kernel shows of itself in a running one has no size, no end or another's permissions.
+def _filter_kernel_files(place: Path, shown: str) -> Callable[[str], bool]:
+    """Return a filter for the archive of `place` that leaves out /dev, /proc and /sys.
+
+    Their files have no size or no end. `shown` is the name of `place` in the archive.
     """
     hidden = tuple(folder for folder in _KERNEL if not str(place).startswith(folder))
     top, start = str(place).rstrip("/"), len(shown.rstrip("/"))
@@ -158,7 +161,7 @@ def _check_directory(root: Path, path: str, container: str) -> None:
 
 
 def _check_writable(container: Container, inside: Path) -> None:
-    """A read-only volume refuses, and so does a read-only root outside of volumes."""
+    """Raise Denied for a path in a read-only mount or a read-only root file system."""
     for mount in sorted(container.mounts, key=lambda one: -len(one.destination)):
         if inside.is_relative_to(mount.destination):
             if not mount.rw:
@@ -177,7 +180,7 @@ def _stat(root: Path, path: str, container: str) -> PathStat:
         raise NoFolder(path) from error
     try:
         holder = path if name == "." else path.rstrip("/").rpartition("/")[0]
-        readable = not str(_inside(root, holder) / name).startswith(_UNREADABLE)
+        readable = not str(_resolve_inside(root, holder) / name).startswith(_UNREADABLE)
         found = os.stat(name, dir_fd=folder, follow_symlinks=False) if readable else None
     except (FileNotFoundError, NotADirectoryError) as error:
         raise NoSuchPath(path, container) from error
@@ -189,7 +192,7 @@ def _stat(root: Path, path: str, container: str) -> PathStat:
     if stat.S_ISLNK(found.st_mode):
         target = f"/{resolve_beneath(root, path).relative_to(root)}"
     return PathStat(
-        name=_shown_name(path),
+        name=_name_in_archive(path),
         size=found.st_size,
         mode=go_mode(found.st_mode),
         mtime=gotime.format_ns(found.st_mtime_ns),
@@ -198,9 +201,9 @@ def _stat(root: Path, path: str, container: str) -> PathStat:
 
 
 def _open_parent(root: Path, path: str) -> tuple[int, str]:
-    """A descriptor of the directory that holds the path, and the name in it.
+    """Open the directory that holds the path; return its descriptor and the last name.
 
-    `/`, `x/` and `x/.` mean the directory itself: it is opened, and the name is `.`.
+    For `/`, `x/` and `x/.` the directory itself is opened, and the name is `.`.
     """
     stripped = path.rstrip("/")
     if not stripped or path.endswith("/") or PurePosixPath(path + "x").name == ".x":

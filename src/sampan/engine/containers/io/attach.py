@@ -31,7 +31,7 @@ class AttachOptions:
 
 @dataclass(frozen=True, slots=True)
 class _Run:
-    """A source whose client is told the end of the output when the run has ended, too."""
+    """A stream source with the wait for the run's end, which is cancelled with it."""
 
     source: StreamSource
     ended: asyncio.Future[Outcome]
@@ -50,7 +50,7 @@ class Attacher(ContainerVerb):
     logs: LogReading
 
     async def attach(self, text: str, options: AttachOptions) -> Session:
-        """From the return on, no output is missed. The caller closes the session.
+        """Attach a client, which misses no output from then on. The caller closes the session.
 
         Raises NoSuchContainer, Conflict (paused, restarting) and InvalidDetachKeys.
         """
@@ -61,7 +61,7 @@ class Attacher(ContainerVerb):
         on_end = None
         if options.stream:
             ended = self.live.wait_for_exit(container.id)
-            source = _Run(await self._source(container, options), ended)
+            source = _Run(await self._open_source(container, options), ended)
             on_end = partial(self._wait_for_end, container.id, ended)
         replay = None
         if options.logs:
@@ -78,7 +78,7 @@ class Attacher(ContainerVerb):
             on_detach=partial(self.publish, container, "detach"),
         )
 
-    async def _source(self, container: Container, options: AttachOptions) -> StreamSource:
+    async def _open_source(self, container: Container, options: AttachOptions) -> StreamSource:
         stdin = options.stdin and container.config.OpenStdin
         task = self.live.find_task(container.id)
         if task is None:
@@ -88,8 +88,7 @@ class Attacher(ContainerVerb):
         return Ready(await task.attach(stdin=stdin, stdout=options.stdout, stderr=options.stderr))
 
     async def _wait_for_end(self, identifier: ContainerId, ended: asyncio.Future[Outcome]) -> None:
-        """Return when the run has ended, as clients then ask for the exit code, or has failed to
-        start."""
+        """Wait until the run has ended or failed to start: clients then ask for the exit code."""
         with suppress(StillStarting):
             await self.live.starts.settle(identifier)
         container = self.registry.find(identifier)
@@ -104,7 +103,7 @@ class Attacher(ContainerVerb):
 
 
 def _check(container: Container, text: str) -> None:
-    """`text` is what the client calls it."""
+    """Raise Conflict for a paused or restarting container, which the client calls `text`."""
     if container.state.paused:
         raise Conflict(f"container {text} is paused, unpause the container before attach")
     if container.state.restarting:

@@ -16,7 +16,7 @@ from sampan.runtime.tasks import Task
 
 @dataclass(slots=True, eq=False)
 class PendingAttach:
-    """One client in line. Not to be shared."""
+    """One client that waits for a container's start."""
 
     stdin: bool
     stdout: bool
@@ -28,11 +28,11 @@ class PendingAttach:
     )
 
     async def stream(self) -> TaskStream | None:
-        """Waits for the start; None when there won't be one."""
+        """Wait for the start and return the client's stream; None if there won't be one."""
         return await asyncio.shield(self._stream)
 
     async def cancel(self) -> None:
-        """The client went away. Idempotent; closes a stream that came too late."""
+        """Stop waiting, and close the stream if it has come. Idempotent."""
         self._hub.forget(self._container, self)
         if not self._stream.done():
             self._stream.set_result(None)
@@ -40,7 +40,7 @@ class PendingAttach:
             await stream.aclose()
 
     def resolve(self, stream: TaskStream | None) -> bool:
-        """False if the client has gone meanwhile."""
+        """Hand the client its stream; return False if it has gone meanwhile."""
         if self._stream.done():
             return False
         self._stream.set_result(stream)
@@ -48,7 +48,7 @@ class PendingAttach:
 
 
 class AttachHub:
-    """The lines of all containers that aren't running."""
+    """The waiting clients of all containers that aren't running."""
 
     def __init__(self) -> None:
         self._waiting: dict[ContainerId, list[PendingAttach]] = {}
@@ -61,9 +61,9 @@ class AttachHub:
         return pending
 
     async def connect(self, container: ContainerId, task: Task) -> None:
-        """Give everyone in line a stream of `task`; called between its creation and launch.
+        """Give each waiting client a stream of `task`, between its creation and its launch.
 
-        If one can't have it the start fails, and nobody goes on waiting.
+        If one can't be attached, the start fails and all stop waiting.
         """
         line = self._waiting.pop(container, [])
         try:
@@ -79,7 +79,7 @@ class AttachHub:
             raise
 
     def dismiss(self, container: ContainerId) -> None:
-        """The container is being removed: nobody needs to wait any longer."""
+        """End the wait of all clients of a container that is being removed."""
         for pending in self._waiting.pop(container, []):
             pending.resolve(None)
 

@@ -1,7 +1,7 @@
-"""What a container changed: `diff`, `export` and `commit`.
+"""A container's changes to its files: `diff`, `export` and `commit`.
 
-The writable layer's mount points that a runtime made (runtime.placeholders) are left out of all
-three, so an image made by `commit` has what the user did and nothing else.
+The mount points that a runtime made in the writable layer (runtime.placeholders) are left out, so
+an image made by `commit` has the user's changes and nothing else.
 """
 
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -49,14 +49,14 @@ class Changes(ContainerVerb):
     remapping: Remapping = NO_REMAPPING
 
     async def list(self, text: str) -> Sequence[FilesystemChange]:
-        """Sorted by path."""
+        """Return the added, changed and deleted paths, sorted."""
         container = self.registry.get(text)
-        with self._still_there(container):
+        with self._refusing_removed(container):
             return await self.workers.run(self._list, container)
 
     @contextmanager
-    def _still_there(self, container: Container) -> Iterator[None]:
-        """What was read of a container that was removed meanwhile may lack files."""
+    def _refusing_removed(self, container: Container) -> Iterator[None]:
+        """Raise NoSuchContainer after the block if the container was removed meanwhile."""
         try:
             yield
         except (OSError, SampanError):
@@ -75,12 +75,11 @@ class Changes(ContainerVerb):
         ]
 
     def export(self, text: str, outlet: Outlet | None = None) -> AsyncIterator[bytes]:
-        """The whole root file system as a tar, as bridge.produced gives it. Raises NoSuchContainer
-        at once."""
+        """Return the root file system as a tar stream. Raises NoSuchContainer at once."""
         return self._export(self.registry.get(text), outlet)
 
     async def _export(self, container: Container, outlet: Outlet | None) -> AsyncIterator[bytes]:
-        with self._still_there(container):
+        with self._refusing_removed(container):
             ids = self.remapping.ids(container)
             async with self.rootfs.mounted(container.id) as root:
                 tree = produced(lambda out: write_tree(root, out, ids=ids), outlet)
@@ -89,7 +88,7 @@ class Changes(ContainerVerb):
         self.publish(container, "export")
 
     async def commit(self, request: CommitRequest) -> Digest:
-        """A new image of the container's present state; its id.
+        """Make an image of the container's files, and return its id.
 
         A running container is paused meanwhile if `pause`. Raises NoSuchContainer, Conflict (being
         removed) and InvalidArgument (bad reference or instruction).

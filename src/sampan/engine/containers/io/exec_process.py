@@ -21,9 +21,9 @@ from sampan.wire.execs import ExecCreate
 def make_process(
     bundle: Path, container: Container, request: ExecCreate, facts: HostFacts
 ) -> dict[str, Any]:
-    """Reads the running container's files.
+    """Build an exec's process object from the running container's bundle. Blocks.
 
-    Raises InvalidArgument for an unknown user, LaunchFailed for a folder that runc refuses.
+    Raises InvalidArgument for an unknown user, LaunchFailed for a relative working directory.
     """
     process: dict[str, Any] = json.loads((bundle / "config.json").read_bytes())["process"]
     process["args"] = list(request.Cmd or [])
@@ -54,7 +54,7 @@ def make_process(
 
 
 def find_user(container: Container, wanted: str) -> User:
-    """By the files of the running container. Raises InvalidArgument, NotRunning if it has ended."""
+    """Look a user up in the running container's files. Raises InvalidArgument, NotRunning."""
     root = process_root(container.state.pid)
     if root is None:
         raise NotRunning(container.id)
@@ -65,10 +65,9 @@ def find_user(container: Container, wanted: str) -> User:
 
 
 def make_environment(base: list[str], chosen: list[str], request: ExecCreate) -> list[str]:
-    """The container's environment, then the exec's own (last one wins).
+    """Return the container's environment `base` with the exec's own variables on top.
 
-    TERM is the terminal's, so that of the container's process isn't handed on, unless the image
-    or the user has `chosen` one.
+    Without a terminal TERM is dropped, unless it is among those `chosen` by image or user.
     """
     merged = {entry.partition("=")[0]: entry for entry in base}
     if request.Tty:
@@ -85,8 +84,7 @@ def make_environment(base: list[str], chosen: list[str], request: ExecCreate) ->
 
 
 def with_home(env: list[str], home: str, chosen: list[str]) -> list[str]:
-    """Another user's HOME, unless the image, the container or the exec has chosen one: the OCI
-    runtime leaves alone what is set."""
+    """Set HOME to `home`, unless it is among the variables `chosen` by image or user."""
     if any(entry.startswith("HOME=") for entry in chosen):
         return env
     return [entry for entry in env if not entry.startswith("HOME=")] + [f"HOME={home}"]

@@ -49,7 +49,7 @@ class ExecFailed(InvalidArgument):
 
 
 class ProbeTimedOut(TimeoutError):
-    """With what it had said by then, as one frame."""
+    """A probe took too long; `output` has what it printed, as one frame."""
 
     def __init__(self, output: bytes) -> None:
         super().__init__("the probe took too long")
@@ -58,7 +58,7 @@ class ProbeTimedOut(TimeoutError):
 
 @dataclass(slots=True)
 class _Exec:
-    """Owned by `Execs`; mutable because its life is short and nobody else sees it."""
+    """The state of one exec, owned by `Execs`."""
 
     id: ExecId
     container_id: ContainerId
@@ -90,8 +90,8 @@ class Execs(ContainerVerb):
     # --- create -----------------------------------------------------------------------------------
 
     async def create(self, text: str, request: ExecCreate) -> ExecId:
-        """Runs nothing yet. Raises NoSuchContainer, ExecNotAllowed and InvalidArgument."""
-        container = await self._runnable(text)
+        """Register an exec without running it. Raises ExecNotAllowed, InvalidArgument."""
+        container = await self._get_running(text)
         if not request.Cmd:
             raise InvalidArgument("No exec command specified")
         if (task := self.live.find_task(container.id)) is not None:
@@ -108,14 +108,15 @@ class Execs(ContainerVerb):
         return made.id
 
     def ids_of(self, container_id: ContainerId) -> list[str]:
-        """Execs that are running in the container, for its inspect."""
+        """Return the ids of the execs that are running in a container."""
         return [
             one.id
             for one in self._execs.values()
             if one.container_id == container_id and one.running
         ]
 
-    async def _runnable(self, text: str) -> Container:
+    async def _get_running(self, text: str) -> Container:
+        """Return the container. Raises ExecNotAllowed unless it runs and isn't paused."""
         container = await self.live.starts.wait_settled(self.registry, text)
         if container.state.restarting:
             raise ExecNotAllowed(
@@ -147,15 +148,15 @@ class Execs(ContainerVerb):
     # --- start ------------------------------------------------------------------------------------
 
     async def start(self, exec_id: str, request: ExecStart) -> Session | None:
-        """Run it; the session to pump, or None when detached.
+        """Run an exec and return its session; None if it is detached.
 
-        Raises NoSuchExec, Conflict (already started), ExecFailed (missing binary and so on; inspect
-        then shows exit code 126 or 127) and LaunchFailed for the rest.
+        Raises NoSuchExec, Conflict (already started), ExecFailed (missing program; inspect then
+        shows exit code 126 or 127) and LaunchFailed for the rest.
         """
         this = self._get(exec_id)
         if not self._has_run(this):  # dockerd forgets execs at the end of a run
             raise NoSuchExec(exec_id)
-        container = await self._runnable(this.container_id)
+        container = await self._get_running(this.container_id)
         if this.started:
             how = "is already running" if this.running else "has already run"
             raise Conflict(f"exec command {exec_id} {how}")
@@ -185,18 +186,18 @@ class Execs(ContainerVerb):
             keys=this.keys,
             on_detach=lambda: self._publish(this, "exec_detach"),
             on_end=lambda: _settle(this),
-            reshape=_reshaping(terminal=this.config.Tty, raw=request.Tty),
+            reshape=_choose_converter(terminal=this.config.Tty, raw=request.Tty),
         )
 
     async def _launch(self, this: _Exec, container: Container, *, detach: bool) -> None:
         try:
-            spec = await self._spec(this, container, detach=detach)
+            spec = await self._make_spec(this, container, detach=detach)
             this.task = await self.live.task(container.id).exec(spec)
         except (MonitorGone, FileNotFoundError):  # it ends in this moment
             raise NotRunning(container.id) from None
         this.pid = this.task.pid
 
-    async def _spec(self, this: _Exec, container: Container, *, detach: bool) -> ExecSpec:
+    async def _make_spec(self, this: _Exec, container: Container, *, detach: bool) -> ExecSpec:
         config, bundle = this.config, self.paths.bundle(container.id)
         with span("exec.process"):
             process = await self.workers.run(make_process, bundle, container, config, self.facts)
@@ -219,9 +220,9 @@ class Execs(ContainerVerb):
     async def run(
         self, container: Container, argv: tuple[str, ...], *, limit_s: float, keep_bytes: int
     ) -> tuple[int, bytes]:
-        """Run a probe to its end: exit code and the beginning of its output, as one frame.
+        """Run a health probe; return its exit code and first output, as one frame.
 
-        Raises ProbeTimedOut after `limit_s`; the process is killed then.
+        After `limit_s` the process is killed and ProbeTimedOut is raised.
         """
         frames, kept = Demultiplexer(), bytearray()
         session, starting, this = None, None, None
@@ -274,8 +275,11 @@ class Execs(ContainerVerb):
         )
 
     async def resize(self, exec_id: str, *, rows: int, columns: int) -> None:
-        """Raises NotFound when it has ended, NotRunning when its container has, and Internal when
-        nobody starts it."""
+        """Set the size of an exec's terminal, after waiting for its start.
+
+        Raises NotFound if it has ended, NotRunning if its container has, Internal if nobody starts
+        it.
+        """
         this = self._get(exec_id)
         self.live.task(this.container_id)
         try:
@@ -297,15 +301,15 @@ class Execs(ContainerVerb):
         self.publish(self.registry.find(this.container_id), action, execID=this.id, **extra)
 
 
-def _reshaping(*, terminal: bool, raw: bool) -> Callable[[bytes], bytes] | None:
-    """The form of the output is the start's choice (`raw`), whatever the create said."""
+def _choose_converter(*, terminal: bool, raw: bool) -> Callable[[bytes], bytes] | None:
+    """Return a converter if the client wants `raw` or framed output and gets the other."""
     if terminal == raw:
         return None
     return unframed() if raw else framed
 
 
 async def _end_late(this: _Exec, starting: "asyncio.Task[Session | None]") -> None:
-    """A probe whose time was over before its process was there: it would run unseen."""
+    """Kill a probe that timed out before its process existed, once it does."""
     with suppress(SampanError):
         session = await starting
         assert session is not None
@@ -317,10 +321,7 @@ async def _end_late(this: _Exec, starting: "asyncio.Task[Session | None]") -> No
 
 
 async def _settle(this: _Exec) -> None:
-    """Clients ask for the exit code as soon as the output ends: it should be there by then.
-
-    A process may close its output and go on: it isn't waited for.
-    """
+    """Wait briefly for the exit code, which clients ask for as soon as the output ends."""
     with suppress(TimeoutError):
         async with asyncio.timeout(SETTLE_S):
             await this.finished.wait()

@@ -48,7 +48,7 @@ class LogReading(ContainerVerb):
     journal: Journal
 
     def open(self, text: str, options: LogOptions) -> tuple[bool, AsyncIterator[bytes]]:
-        """Whether the output is raw (a terminal's) and its chunks, framed otherwise.
+        """Return whether the log is raw (of a terminal) or framed, and its chunks.
 
         Raises NoSuchContainer, InvalidArgument (no stream chosen) and NotReadable at once.
         """
@@ -64,10 +64,10 @@ class LogReading(ContainerVerb):
     async def records(
         self, container: Container, options: LogOptions
     ) -> AsyncGenerator[list[Record], None]:
-        """As `read`, not rendered. Raises NotReadable."""
+        """Yield the container's log in batches of records. Raises NotReadable."""
         if container.host.LogConfig.Type == JOURNALD:
             self.journal.check()
-            async for batch in self._from_journal(container, options):
+            async for batch in self._read_journal(container, options):
                 yield batch
             return
         if not container.log_path:
@@ -82,6 +82,7 @@ class LogReading(ContainerVerb):
             yield batch
 
     async def read(self, container: Container, options: LogOptions) -> AsyncIterator[bytes]:
+        """Yield the container's log as clients get it; nothing if its driver keeps none."""
         render = _Renderer(options, tty=container.config.Tty)
         in_journal = container.host.LogConfig.Type == JOURNALD
         if not (in_journal or container.log_path):
@@ -89,7 +90,7 @@ class LogReading(ContainerVerb):
         path = Path(container.log_path)
         if in_journal or options.follow:
             live = (
-                self._from_journal(container, options)
+                self._read_journal(container, options)
                 if in_journal
                 else self._follow(container, path, options)
             )
@@ -97,13 +98,13 @@ class LogReading(ContainerVerb):
                 yield render.batch(batch)
             return
         batches = _read_stored(path, options)
-        while chunk := await self.workers.run(render.next_of, batches):
+        while chunk := await self.workers.run(render.render_next, batches):
             yield chunk
 
     async def _follow(
         self, container: Container, path: Path, options: LogOptions
     ) -> AsyncIterator[list[Record]]:
-        end = self._end_of(container)
+        end = self._watch_end(container)
         try:
             async for records in reader.follow(
                 path,
@@ -118,10 +119,10 @@ class LogReading(ContainerVerb):
         finally:
             end.cancel()
 
-    async def _from_journal(
+    async def _read_journal(
         self, container: Container, options: LogOptions
     ) -> AsyncIterator[list[Record]]:
-        end = self._end_of(container) if options.follow else None
+        end = self._watch_end(container) if options.follow else None
         try:
             async with aclosing(
                 self.journal.read(
@@ -138,8 +139,8 @@ class LogReading(ContainerVerb):
             if end is not None:
                 end.cancel()
 
-    def _end_of(self, container: Container) -> "asyncio.Future[object]":
-        """Done when the present run has ended (at once when there is none)."""
+    def _watch_end(self, container: Container) -> "asyncio.Future[object]":
+        """Return a future that is done when the present run has ended, or at once."""
         task = self.live.find_task(container.id)
         if task is None:
             ended: asyncio.Future[object] = asyncio.get_running_loop().create_future()
@@ -170,8 +171,8 @@ class _Renderer:
         self._tty = tty
         self._inside: dict[str, bool] = {}  # of a line, by stream
 
-    def next_of(self, batches: Iterator[list[Record]]) -> bytes:
-        """Empty at the end."""
+    def render_next(self, batches: Iterator[list[Record]]) -> bytes:
+        """Render the next batch; return b"" at the end."""
         return self.batch(next(batches, []))
 
     def batch(self, records: list[Record]) -> bytes:
@@ -193,13 +194,13 @@ class _Renderer:
         if inside:
             return line
         if self._options.details:
-            line = _details(record) + b" " + line
+            line = _render_details(record) + b" " + line
         if self._options.timestamps:
             line = record.fixed_time.encode() + b" " + line
         return line
 
 
-def _details(record: Record) -> bytes:
-    """Comma-joined, URL-escaped `key=value` pairs, sorted by key."""
+def _render_details(record: Record) -> bytes:
+    """Join a record's attributes as URL-escaped `key=value` pairs, sorted by key."""
     attrs = record.attrs or {}
     return ",".join(f"{quote_plus(key)}={quote_plus(attrs[key])}" for key in sorted(attrs)).encode()

@@ -39,7 +39,7 @@ class RootViews(ContainerVerb):
 
     @asynccontextmanager
     async def open(self, container: Container, *, writing: bool = False) -> AsyncIterator[Path]:
-        """A path of the host under which the container's files lie, for the time of the block."""
+        """Yield a path of the host under which the container's files and mounts lie."""
         held = process_root(container.state.pid) if container.state.pid else None
         if held is not None:
             try:
@@ -47,7 +47,7 @@ class RootViews(ContainerVerb):
             finally:
                 os.close(held)
             return
-        files = [] if writing else self._network_files(container)
+        files = [] if writing else self._list_network_files(container)
         with ExitStack() as pins:
             mount = partial(self._mount_view, container, files, pins)
             async with self.rootfs.viewed(container.id, mount, writing=writing) as view:
@@ -67,8 +67,8 @@ class RootViews(ContainerVerb):
             lay(root)  # before its first run, too
             return _mount_view(container, files, root)
 
-    def _network_files(self, container: Container) -> list[MountPoint]:
-        """Without those that aren't there: it has never run, or its network's owner is gone."""
+    def _list_network_files(self, container: Container) -> list[MountPoint]:
+        """Return binds for hosts, hostname and resolv.conf; none if the network's owner is gone."""
         try:
             found = etc_paths(container, self.registry, self.paths)
         except NotFound:
@@ -77,9 +77,9 @@ class RootViews(ContainerVerb):
 
 
 def process_root(pid: int) -> int | None:
-    """A descriptor of the root directory of a container's process; None if that has ended.
+    """Open the root directory of a container's process; return None if it has ended.
 
-    The kernel may have given its number away by now: this machine's own root is never handed out.
+    The pid may belong to another process by now, so the host's own root is never returned.
     """
     try:
         held = os.open(f"/proc/{pid}/root", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -92,7 +92,7 @@ def process_root(pid: int) -> int | None:
 
 
 def _mount_view(container: Container, files: Sequence[MountPoint], root: Path) -> Path:
-    """Beside the root's own mount point, where the start of a daemon clears away what was left."""
+    """Bind `root` to a new directory beside it, add the container's mounts and return it."""
     view = Path(tempfile.mkdtemp(prefix="view-", dir=root.parent))
     try:
         bind(root, view, recursive=False, propagation="private")

@@ -20,7 +20,7 @@ _CTRL = {"@": 0, "[": 27, "\\": 28, "]": 29, "^": 30, "_": 31}
 
 
 class StreamSource(Protocol):
-    """Where the stream comes from, sooner or later (attach_hub.PendingAttach)."""
+    """Provides a process's stream, now or after its start (attach_hub.PendingAttach)."""
 
     async def stream(self) -> TaskStream | None: ...
 
@@ -42,12 +42,12 @@ class Ready:
 
 
 def framed(data: bytes) -> bytes:
-    """A terminal's output for a client that expects frames."""
+    """Wrap a terminal's output for a client that expects frames."""
     return frame(Stream.STDOUT, data)
 
 
 def unframed() -> Callable[[bytes], bytes]:
-    """Framed output for a client that expects raw bytes; may give b"" until a frame is whole."""
+    """Return a function that strips frame headers; it gives b"" until a frame is whole."""
     frames = Demultiplexer()
     return lambda data: b"".join(payload for _, payload in frames.feed(data))
 
@@ -83,7 +83,7 @@ class Session:
         self._detached = asyncio.Event()
 
     async def read(self) -> bytes:
-        """The next bytes of output; `b""` at the end."""
+        """Return the next bytes of output; `b""` at the end."""
         if self._replay is not None:
             async for chunk in self._replay:
                 return chunk
@@ -113,7 +113,7 @@ class Session:
                 reading.cancel()
 
     async def write(self, data: bytes) -> None:
-        """Input from the client; dropped when stdin isn't attached."""
+        """Pass the client's input on, watching for the detach keys; drop it without stdin."""
         if not self._stdin or self._detached.is_set():
             return
         passed, detach = self._scanner.feed(data)
@@ -125,7 +125,7 @@ class Session:
                 self._on_detach()
 
     async def close_stdin(self) -> None:
-        """The client's half-close: the process sees the end of its input, output goes on."""
+        """End the process's input; its output goes on."""
         if self._stdin and not self._detached.is_set():
             stream = await self._source.stream()
             if stream is not None:
@@ -141,11 +141,11 @@ class InvalidDetachKeys(InvalidArgument):
 
 
 def parse(keys: str) -> bytes:
-    """The bytes that the terminal sends for `ctrl-a,x,DEL,...`. Raises InvalidDetachKeys."""
-    return bytes(_key(word, keys) for word in keys.split(","))
+    """Turn keys such as `ctrl-a,x,DEL` into a terminal's bytes. Raises InvalidDetachKeys."""
+    return bytes(_parse_key(word, keys) for word in keys.split(","))
 
 
-def _key(word: str, keys: str) -> int:
+def _parse_key(word: str, keys: str) -> int:
     if len(word) == 1 and word.isascii():
         return ord(word)
     if word == "DEL":
@@ -171,7 +171,7 @@ class DetachScanner:
         return bool(self._sequence)
 
     def feed(self, data: bytes) -> tuple[bytes, bool]:
-        """What to pass on, and whether the sequence is complete (the rest is dropped)."""
+        """Return the bytes to pass on, and whether the detach sequence is complete."""
         keys = self._sequence
         if not keys:  # what is piped into a process, be it gigabytes
             return data, False

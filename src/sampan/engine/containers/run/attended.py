@@ -18,7 +18,7 @@ from sampan.wire.containers import CreateRequest
 
 @dataclass(frozen=True, slots=True)
 class AttendedRun:
-    """`session` is None for a client that wants none of the streams. To be closed by who asked."""
+    """A created container with its attached client; `session` is None without streams."""
 
     created: Created
     session: Session | None
@@ -27,7 +27,7 @@ class AttendedRun:
     _starter: Starter
 
     async def start(self) -> None:
-        """Raises what a start raises; a container that removes itself is gone by then."""
+        """Start the container; if that fails and it has `--rm`, wait for its removal first."""
         try:
             await self._starter.start(self.created.id)
         except Exception:
@@ -36,7 +36,7 @@ class AttendedRun:
             raise
 
     async def outcome(self) -> Outcome:
-        """Waits for the end, and for the removal if it removes itself."""
+        """Wait for the container's end, and with `--rm` for its removal."""
         return await self._ticket.result()
 
     async def aclose(self) -> None:
@@ -61,7 +61,7 @@ class Attendance:
         platform: str | None = None,
         read_only_below: bool = True,
     ) -> AttendedRun:
-        """Ready to be started. Raises what `Creator.create` and `Attacher.attach` raise."""
+        """Create a container and attach to it. The caller starts and closes the result."""
         created = await self.creator.create(
             request, name=name, platform=platform, read_only_below=read_only_below
         )

@@ -1,8 +1,8 @@
-"""A run's files: the container's /etc files and the OCI runtime's config.json.
+"""Writes a run's files: the container's /etc files and the OCI runtime's config.json.
 
-What the pure spec builder must be told is found out here: the user in the container's own passwd,
+The input of the pure spec builder is gathered here: the user in the container's own passwd,
 namespaces of other containers, links, devices, the seccomp profile. The bundle lies in the task's
-folder and goes with it.
+folder and is removed with it.
 """
 
 from contextlib import ExitStack
@@ -49,10 +49,7 @@ class LinkTargetNotRunning(Conflict):
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """What a start changes in the record besides its networks.
-
-    Some sources of mounts are `held`: to be let go of when the process is there.
-    """
+    """A start's changes to the record; `held` keeps mount sources until the process exists."""
 
     config: ContainerConfig
     health: Health | None
@@ -82,10 +79,13 @@ class Bundles:
     volumes: ShiftedVolumes | None = None
 
     async def write(self, container: Container, acquired: Acquired) -> Run:
-        """Raises UnknownUser, NoSuchDevice, Conflict (a container it needs doesn't run)."""
-        config = self._config(container)
+        """Write the /etc files and config.json of a run.
+
+        Raises UnknownUser, NoSuchDevice, Conflict (a container that it needs doesn't run).
+        """
+        config = self._resolve_config(container)
         container = replace(container, config=config, networks=acquired.connected.networks)
-        link_facts = self._link_facts(container)
+        link_facts = self._resolve_links(container)
         resolver = Namespaces(registry=self.registry, paths=self.paths, remapping=self.remapping)
         namespaces = resolver.resolve(container, acquired.connected.netns)
         with ExitStack() as held:
@@ -93,8 +93,8 @@ class Bundles:
             probe = probe_of(config.Healthcheck, config.Shell)
             return Run(config, Health() if probe else None, held.pop_all())
 
-    def _config(self, container: Container) -> ContainerConfig:
-        """A shared network namespace brings its owner's hostname."""
+    def _resolve_config(self, container: Container) -> ContainerConfig:
+        """Return the container's config, with the hostname of its network's owner."""
         owner = find_network_owner(container, self.registry.find)
         if owner is None:
             return container.config
@@ -106,7 +106,7 @@ class Bundles:
 
     # --- links ------------------------------------------------------------------------------------
 
-    def _link_facts(self, container: Container) -> LinkFacts:
+    def _resolve_links(self, container: Container) -> LinkFacts:
         if BRIDGE not in container.networks:
             return LinkFacts()
         hosts, env = [], []
@@ -129,19 +129,19 @@ class Bundles:
     async def refresh_hosts(self, container: Container) -> None:
         """Write /etc/hosts of a running container again: its networks or links have changed."""
         try:
-            link_facts = self._link_facts(container)
+            link_facts = self._resolve_links(container)
         except (Conflict, NotFound):  # one of its links is down or gone: the old line may stay
             return
-        facts = self._etc_facts(container, link_facts)
+        facts = self._gather_etc_facts(container, link_facts)
         await self.workers.run(self.files.write_hosts, container, facts)
 
     async def refresh_parents(self, started: Container) -> None:
-        """Containers linked to `started` learn its new address."""
+        """Rewrite /etc/hosts of the running containers that link to `started`."""
         for parent in self.registry.linking():
             if parent.state.pid and any(one.container_id == started.id for one in parent.links):
                 await self.refresh_hosts(parent)
 
-    def _etc_facts(self, container: Container, link_facts: LinkFacts) -> EtcFacts:
+    def _gather_etc_facts(self, container: Container, link_facts: LinkFacts) -> EtcFacts:
         endpoints = [one.endpoint for one in container.networks.values() if one.endpoint]
         return EtcFacts(
             addresses=etc_files.addresses(container),
@@ -163,7 +163,7 @@ class Bundles:
     ) -> None:
         root = namespaces.ids.root if namespaces.ids else None
         if container_of(container.host.NetworkMode) is None:
-            self.files.write(container, self._etc_facts(container, link_facts))
+            self.files.write(container, self._gather_etc_facts(container, link_facts))
             self.files.give(container, root or (0, 0))
         rootfs, pins = acquired.rootfs, self.paths.rootfs_mounts
         with acting_as(root):
@@ -180,12 +180,12 @@ class Bundles:
             mounts = with_mounts_below(mounts, self.paths.exec_root, namespaces.ids.root)
         if namespaces.ids:
             mounts = spec_mounts.with_locked_options(mounts)
-        spec = self._spec(container, acquired.rootfs, link_facts, namespaces, mounts)
+        spec = self._build_spec(container, acquired.rootfs, link_facts, namespaces, mounts)
         bundle = self.paths.bundle(container.id)
         bundle.mkdir(parents=True, exist_ok=True, mode=0o700)
         smallfiles.write(f"{bundle}/config.json", msgspec.json.encode(spec))
 
-    def _spec(
+    def _build_spec(
         self,
         container: Container,
         rootfs: Path,
@@ -223,7 +223,7 @@ class Bundles:
                     supported=self.facts.apparmor,
                 ),
                 seccomp=profile,
-                devices=self._devices(container),
+                devices=self._list_devices(container),
                 block_io=devices.block_io_limits(host),
                 default_ulimits=self.default_ulimits,
                 annotations=annotations,
@@ -231,7 +231,7 @@ class Bundles:
             )
         )
 
-    def _devices(self, container: Container) -> tuple[devices.Device, ...]:
+    def _list_devices(self, container: Container) -> tuple[devices.Device, ...]:
         host = container.host
         found = devices.host_devices() if host.Privileged else ()
         return (*found, *devices.mapped_devices(host.Devices or ()))

@@ -59,7 +59,10 @@ class Connections:
     async def connect(
         self, network_text: str, container_text: str, settings: EndpointSettings | None
     ) -> None:
-        """Raises NotFound, AlreadyConnected and InvalidArgument."""
+        """Connect a container to a network; one that doesn't run joins at its next start.
+
+        Raises NotFound, AlreadyConnected and InvalidArgument.
+        """
         container = self.registry.get(container_text)
         asked = settings or EndpointSettings()
         try:
@@ -93,7 +96,7 @@ class Connections:
             self.networking.tell("connect", container, attachment)
 
     async def _note(self, container: Container, network: str, asked: EndpointSettings) -> None:
-        """A network that isn't there yet: the next start finds out."""
+        """Record a network that doesn't exist yet; the next start looks it up."""
         async with self.registry.lock_in_time(container.id):
             if self.registry.get(container.id).state.pid:
                 raise NoSuchNetwork(network)
@@ -109,7 +112,7 @@ class Connections:
         attachment: Attachment,
         request: EndpointRequest,
     ) -> tuple[Attachment, Container]:
-        """Ports that no network led outside so far are published with the first one that does."""
+        """Join a running container to a network, publish its ports if none are, and commit."""
         endpoint = await self.service.join(container.id, container.name, request, is_running=True)
         joined = replace(attachment, endpoint=endpoint)
         fresh: tuple[PublishedPort, ...] = ()
@@ -134,9 +137,9 @@ class Connections:
     async def disconnect(
         self, network_text: str, container_text: str, *, force: bool = False
     ) -> None:
-        """Raises NotFound and NotConnected.
+        """Disconnect a container from a network. Raises NotFound and NotConnected.
 
-        A container that isn't running leaves a network that is gone, too: it can start again then.
+        A container that doesn't run can also leave a network that is gone, so it can start again.
         """
         network = await find_network(self.service, network_text)
         container = self.registry.find(container_text)
@@ -169,7 +172,7 @@ class Connections:
             self.networking.tell("disconnect", container, attachment)
 
     async def _refresh_files(self, before: Container, after: Container) -> None:
-        """The connection counts even if they can't be written (a full disk)."""
+        """Update hosts and resolv.conf; only log a failure, as the change is committed."""
         try:
             await self.workers.run(self.files.networks_changed, before, after)
         except OSError as error:
@@ -177,7 +180,7 @@ class Connections:
 
 
 def _check_modes(container: Container, network: Network) -> None:
-    """What a container is connected to counts: one that has left "none" may join others."""
+    """Refuse a network that conflicts with the container's mode or its present networks."""
     mode = container.host.NetworkMode
     if network.name == HOST and mode != HOST:
         raise InvalidArgument(

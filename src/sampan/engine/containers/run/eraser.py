@@ -38,9 +38,10 @@ class Eraser(ContainerVerb):
         await self.clean(container, volumes=volumes)
 
     async def commit(self, container: Container, *, volumes: bool) -> None:
+        """Delete the container's record; if that fails, mark it dead and tell its waiters."""
         await self.registry.update_unsaved(container.id, record.removing)
         try:
-            await self.volumes.disown(self._staying(container, volumes=volumes))
+            await self.volumes.disown(self._list_kept_volumes(container, volumes=volumes))
             await self.registry.remove(container.id)
         except Exception as error:
             await self.registry.update_unsaved(container.id, record.removal_failed)
@@ -48,18 +49,19 @@ class Eraser(ContainerVerb):
             raise
 
     def tell(self, container: Container) -> None:
+        """Announce the removal to event readers, waiters and attached clients."""
         self.publish(container, "destroy")
         self.live.tell_removal(container.id, Outcome(container.state.exit_code))
         self.hub.dismiss(container.id)
 
-    def _staying(self, container: Container, *, volumes: bool) -> list[str]:
-        """Its anonymous volumes that outlive it: all, or those that others use."""
+    def _list_kept_volumes(self, container: Container, *, volumes: bool) -> list[str]:
+        """Return the anonymous volumes that outlive it: all, or with `volumes` the shared ones."""
         own = [point.name for point in container.mounts if point.own and point.name]
         used = self.registry.volumes_in_use() if own else {}
         return [name for name in own if not volumes or used.get(name) != [container.id]]
 
     async def clean(self, container: Container, *, volumes: bool) -> None:
-        """What it left on the disk."""
+        """Delete a removed container's links, snapshot, home and, with `volumes`, its volumes."""
         await self._unlink(container.id)
         await self.rootfs.remove(container.id)
         await self.workers.run(shutil.rmtree, self.paths.home(container.id), ignore_errors=True)
@@ -67,7 +69,7 @@ class Eraser(ContainerVerb):
             await self._remove_volumes(container)
 
     async def _unlink(self, identifier: ContainerId) -> None:
-        """Links to a container that is gone are no links any more."""
+        """Remove other containers' links to a removed container."""
         for other in self.registry.linking():
             if any(link.container_id == identifier for link in other.links):
                 kept = tuple(link for link in other.links if link.container_id != identifier)
@@ -75,7 +77,7 @@ class Eraser(ContainerVerb):
                     await self.registry.update(other.id, partial(record.with_links, links=kept))
 
     async def _remove_volumes(self, container: Container) -> None:
-        """Anonymous volumes that nobody else uses, nor a container that is just being made."""
+        """Remove the container's anonymous volumes that no other container uses."""
         for point in container.mounts:
             if point.own and point.name:
                 try:

@@ -33,7 +33,7 @@ class EtcPaths:
     resolv_conf: Path
 
     def __iter__(self) -> Iterator[tuple[Path, str]]:
-        """(on the host, in the container)"""
+        """Yield each file's path on the host and in the container."""
         yield self.resolv_conf, "/etc/resolv.conf"
         yield self.hostname, "/etc/hostname"
         yield self.hosts, "/etc/hosts"
@@ -60,21 +60,21 @@ class EtcFacts:
 
 
 class EtcFiles:
-    """Blocks; run in a worker. `names` are the daemon's own settings."""
+    """Writes the three files; blocks. `names` are the daemon's DNS settings."""
 
     def __init__(self, *, paths: ContainerPaths, names: NameSettings = NO_NAMES) -> None:
         self._paths = paths
         self._names = names
 
     def write(self, container: Container, facts: EtcFacts) -> None:
-        """All three files."""
+        """Write hostname, hosts and resolv.conf."""
         hostname = files.hostname_file(container.config.Hostname)
         _rewrite(self._paths.hostname(container.id), hostname)
         self.write_hosts(container, facts)
-        _rewrite(self._paths.resolv_conf(container.id), self._resolv_conf(container, facts))
+        _rewrite(self._paths.resolv_conf(container.id), self._render_resolv_conf(container, facts))
 
     def give(self, container: Container, owner: tuple[int, int]) -> None:
-        """All three to the container's root."""
+        """Change the owner of the three files to `owner`, the container's root."""
         paths = self._paths
         for path in (paths.hostname, paths.hosts, paths.resolv_conf):
             os.chown(path(container.id), *owner)
@@ -95,10 +95,12 @@ class EtcFiles:
         _rewrite(self._paths.hosts(container.id), text)
 
     def networks_changed(self, before: Container, after: Container) -> None:
-        """Of a running container: its own addresses in hosts; the name server once there is one."""
+        """Update a running container's own lines in hosts, and its name server if it has one
+        now.
+        """
         hosts = _read_bounded(self._paths.hosts(after.id))
         if hosts is not None:
-            old, new = _own_lines(before), _own_lines(after)
+            old, new = _render_own_lines(before), _render_own_lines(after)
             text = files.changed_lines(
                 hosts,
                 add=[line for line in new if line not in old],
@@ -106,18 +108,18 @@ class EtcFiles:
             )
             _rewrite(self._paths.hosts(after.id), text)
         if embedded(after) and not embedded(before):
-            self._name_server_came(before)
+            self._use_embedded_server(before)
 
-    def _name_server_came(self, before: Container) -> None:
-        """A container that has chosen other servers meanwhile keeps them."""
+    def _use_embedded_server(self, before: Container) -> None:
+        """Point resolv.conf at our name server, unless the container has changed its servers."""
         path = self._paths.resolv_conf(before.id)
         present = _read_bounded(path)
-        usual = files.nameservers(self._resolv_conf(before, EtcFacts()))
+        usual = files.nameservers(self._render_resolv_conf(before, EtcFacts()))
         if present is not None and files.nameservers(present) == usual:
             _rewrite(path, files.resolv_conf(present, embedded=True))
 
-    def _resolv_conf(self, container: Container, facts: EtcFacts) -> str:
-        """In the host's network its file serves as it is: servers on its loopback are there too."""
+    def _render_resolv_conf(self, container: Container, facts: EtcFacts) -> str:
+        """Return the text of resolv.conf; in the host's network it keeps loopback servers."""
         host, names = container.host, self._names
         servers = tuple(host.Dns or names.servers)
         search = tuple(host.DnsSearch or names.search)
@@ -136,17 +138,17 @@ class EtcFiles:
 
 
 def embedded(container: Container) -> bool:
-    """Whether a name server of ours is in its sandbox."""
+    """Return whether the container's sandbox has our name server."""
     return any(one.endpoint and one.endpoint.dns_names for one in container.networks.values())
 
 
-def _own_lines(container: Container) -> list[str]:
+def _render_own_lines(container: Container) -> list[str]:
     config = container.config
     return files.own_lines(config.Hostname, config.Domainname, addresses(container))
 
 
 def addresses(container: Container) -> list[str]:
-    """The container's own, in the order of its networks."""
+    """Return the container's own addresses, in the order of its networks."""
     endpoints = [one.endpoint for one in container.networks.values() if one.endpoint]
     return [text for end in endpoints for text in (end.ipv4, end.ipv6) if text]
 
@@ -159,7 +161,7 @@ def _read(path: Path) -> str:
 
 
 def _read_bounded(path: Path) -> str | None:
-    """None if it can't be one of these files any more."""
+    """Read a file that the container can write; return None if it is unreadable or huge."""
     try:
         with path.open("rb") as file:
             found = file.read(_MAX_BYTES + 1)
@@ -169,7 +171,7 @@ def _read_bounded(path: Path) -> str | None:
 
 
 def _rewrite(path: Path, text: str) -> None:
-    """In place, and never empty in between: programs read it at any time."""
+    """Overwrite a file in place without emptying it: programs read it at any time."""
     body = text.encode(errors="surrogateescape")
     held = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
     try:

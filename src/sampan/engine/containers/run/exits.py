@@ -45,7 +45,7 @@ class Exits(ContainerVerb):
     async def handle(
         self, identifier: ContainerId, task: Task | None, status: ExitStatus
     ) -> Decision:
-        """Everything up to the waiters; the caller restarts the container if told to."""
+        """Commit the end of a run and release its resources; return the restart decision."""
         async with self.registry.lock(identifier):
             before = self.registry.get(identifier)
             decision = self.restarts.decide(before, exit_code=status.code, now_ns=status.exited_ns)
@@ -57,7 +57,7 @@ class Exits(ContainerVerb):
             with span("end.commit"):
                 after, saved = await self._commit(before, status, decision, unsaved=auto_remove)
             self.probes.stop(identifier)
-            self._tell_die(before, after, status)
+            self._publish_die(before, after, status)
             self.live.drop_task(identifier)
             ending = [self.resources.disconnect(before)]
             if auto_remove:
@@ -80,7 +80,7 @@ class Exits(ContainerVerb):
     async def _commit(
         self, before: Container, status: ExitStatus, decision: Decision, *, unsaved: bool
     ) -> tuple[Container, bool]:
-        """The new record, and whether the monitor's own record of the end is still needed."""
+        """Record the exit. Return the new record, and False if it couldn't be saved."""
         change = partial(
             record.exited,
             exit_code=status.code,
@@ -107,7 +107,7 @@ class Exits(ContainerVerb):
         )
         return after, saved
 
-    def _tell_die(self, before: Container, after: Container, status: ExitStatus) -> None:
+    def _publish_die(self, before: Container, after: Container, status: ExitStatus) -> None:
         if status.oom_killed and not status.oom_told:
             self.publish(after, "oom")
         seconds = record.execution_seconds(before, now_ns=status.exited_ns)

@@ -1,9 +1,8 @@
-"""What is mounted below a bind, for crun before 1.9: with a user namespace that leaves it out.
+"""Binds for the mounts below a bind, which crun before 1.9 leaves out in a user namespace.
 
-Each of these mounts gets a bind of its own, right after the one that it lies in. What the user
-mounts below comes later and covers it, as ever. "rro" isn't needed then, with which that crun can't
-mount what the container's root can't read. Mounts that he can't get to are left out: he wouldn't
-see them, and nobody could mount them there.
+Each of these mounts gets a bind of its own, right after the one that it lies in. The user's mounts
+below come later and cover it. That also avoids "rro", with which such a crun can't mount what the
+container's root can't read. Mounts that this root can't reach are left out.
 """
 
 import re
@@ -20,7 +19,7 @@ _MENDED = (1, 9)
 
 
 def find_flat(runtimes: Runtimes) -> frozenset[str]:
-    """The names by which containers ask for such a crun, "" for the default. Blocks."""
+    """Return the runtime names ("" for the default) that mean a crun before 1.9. Blocks."""
     found = {name for name, one in runtimes.list().items() if _is_flat(one.path)}
     return frozenset({*found, ""} if runtimes.default in found else found)
 
@@ -33,30 +32,32 @@ def _is_flat(program: str) -> bool:
 def with_mounts_below(
     mounts: Iterable[SpecMount], own: Path, root: tuple[int, int]
 ) -> tuple[SpecMount, ...]:
-    """`own` holds mounts of this engine, which are nobody's business; `root` is who the container's
-    root is outside."""
+    """Add a bind for each mount below a recursive bind, except the engine's under `own`.
+
+    `root` is the uid and gid of the container's root on the host.
+    """
     found: list[SpecMount] = []
     for mount in mounts:
         plain = tuple("ro" if word == "rro" else word for word in mount.options)
         found.append(replace(mount, options=plain))
         if "rbind" in mount.options and Path(mount.source).is_dir():
-            found += _below(mount, own, root)
+            found += _bind_below(mount, own, root)
     return tuple(found)
 
 
-def _below(mount: SpecMount, own: Path, root: tuple[int, int]) -> Iterator[SpecMount]:
+def _bind_below(mount: SpecMount, own: Path, root: tuple[int, int]) -> Iterator[SpecMount]:
     source = Path(mount.source).resolve()
     options = tuple(_OWN_WORDS.get(word, word) for word in mount.options)
     for point in dict.fromkeys(map(Path, mounts_below(source))):
         if point == source or point.is_relative_to(own):
             continue
         way = (source / parent for parent in point.relative_to(source).parents)
-        if all(_may_pass(folder, root) for folder in way) and point.exists():
+        if all(_can_enter(folder, root) for folder in way) and point.exists():
             place = Path(mount.destination) / point.relative_to(source)
             yield replace(mount, source=str(point), destination=str(place), options=options)
 
 
-def _may_pass(folder: Path, user: tuple[int, int]) -> bool:
+def _can_enter(folder: Path, user: tuple[int, int]) -> bool:
     try:
         found = folder.stat()
     except OSError:

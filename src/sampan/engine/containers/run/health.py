@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 
 
 class Reactions(Protocol):
-    """See stop.Stopper."""
+    """The actions on an unhealthy container; stop.Stopper has them."""
 
     async def stop(self, text: str) -> None: ...
     async def restart(self, text: str) -> None: ...
@@ -42,7 +42,7 @@ class Reactions(Protocol):
 
 
 class HealthChecks:
-    """`watch` is called when a container starts or is adopted; the loop ends with its run."""
+    """Runs a loop of probes for each running container that has a health check."""
 
     def __init__(
         self,
@@ -66,15 +66,17 @@ class HealthChecks:
         probe = rules.probe_of(container.config.Healthcheck, container.config.Shell)
         self.stop(container.id)
         if probe is not None and container.state.health is not None:
-            loop = self._loop(container.id, container.state.started_ns, probe)
+            loop = self._probe_forever(container.id, container.state.started_ns, probe)
             self._loops[container.id] = self._background.spawn(loop, what=f"health {container.id}")
 
     def stop(self, container_id: ContainerId) -> None:
-        """The run is over. Idempotent."""
+        """Stop probing a container. Idempotent."""
         if (loop := self._loops.pop(container_id, None)) is not None:
             loop.cancel()
 
-    async def _loop(self, container_id: ContainerId, started_ns: int, probe: rules.Probe) -> None:
+    async def _probe_forever(
+        self, container_id: ContainerId, started_ns: int, probe: rules.Probe
+    ) -> None:
         while True:
             container = self._registry.find(container_id)
             if container is None or container.state.health is None:

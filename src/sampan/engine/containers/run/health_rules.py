@@ -34,7 +34,7 @@ FRAMED_BYTES = (HEADER.size + 1) * (KEPT_OUTPUT_BYTES + 1)  # also if each byte 
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """What to run and when, with the defaults filled in."""
+    """A health check's command and times, with the defaults filled in."""
 
     argv: tuple[str, ...]
     interval_ns: int
@@ -45,10 +45,9 @@ class Probe:
 
 
 def probe_of(config: HealthConfig | None, shell: Sequence[str] | None) -> Probe | None:
-    """The probe that a container's configuration asks for; None for none or `NONE`.
+    """Return the probe of a health configuration; None for none, `NONE` or an unknown kind.
 
-    An image may say anything here. As in Docker a kind that there isn't means no probe; durations
-    that no request may have become the defaults, so that nothing probes without a pause.
+    An image may say anything here, so durations below the minimum become the defaults.
     """
     if config is None or not config.Test or config.Test[0] == "NONE":
         return None
@@ -61,16 +60,16 @@ def probe_of(config: HealthConfig | None, shell: Sequence[str] | None) -> Probe 
         return None
     return Probe(
         argv=argv,
-        interval_ns=_at_least_minimum(config.Interval, INTERVAL_NS),
-        timeout_ns=_at_least_minimum(config.Timeout, TIMEOUT_NS),
+        interval_ns=_choose_duration(config.Interval, INTERVAL_NS),
+        timeout_ns=_choose_duration(config.Timeout, TIMEOUT_NS),
         start_period_ns=config.StartPeriod,
-        start_interval_ns=_at_least_minimum(config.StartInterval, START_INTERVAL_NS),
+        start_interval_ns=_choose_duration(config.StartInterval, START_INTERVAL_NS),
         retries=config.Retries if config.Retries > 0 else RETRIES,
     )
 
 
 def read_output(framed: bytes) -> str:
-    """What a probe has printed, cut as Docker cuts it; its last frame may be cut already."""
+    """Return a probe's output as text, cut as Docker cuts it; the last frame may be partial."""
     frames = Demultiplexer()
     output = b"".join(payload for _, payload in frames.feed(framed)) + frames.rest()
     more = "..." if len(output) > KEPT_OUTPUT_BYTES else ""
@@ -82,12 +81,12 @@ def tell_timeout(limit_ns: int, output: str) -> str:
     return f"{text}: {output}" if output else text
 
 
-def _at_least_minimum(asked_ns: int, default_ns: int) -> int:
+def _choose_duration(asked_ns: int, default_ns: int) -> int:
     return asked_ns if asked_ns >= MINIMUM_NS else default_ns
 
 
 def after(health: Health, result: HealthResult, probe: Probe, *, started_ns: int) -> Health:
-    """The health after one more result."""
+    """Return the health after one more probe result."""
     log = (*health.log, result)[-KEPT_RESULTS:]
     if result.exit_code == 0:
         return Health(HEALTH_HEALTHY, 0, log)
@@ -100,7 +99,7 @@ def after(health: Health, result: HealthResult, probe: Probe, *, started_ns: int
 
 
 def pause_before_next_ns(health: Health, probe: Probe, *, started_ns: int, now_ns: int) -> int:
-    """How long to wait before the next probe: shorter while starting inside the start period."""
+    """Return the wait before the next probe: shorter while starting in the start period."""
     if health.status == HEALTH_STARTING and now_ns - started_ns < probe.start_period_ns:
         return min(probe.start_interval_ns, probe.interval_ns)
     return probe.interval_ns

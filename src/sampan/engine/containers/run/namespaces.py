@@ -1,10 +1,10 @@
-"""Which namespaces a run gets: new ones, the host's, or those of another container.
+"""Chooses a run's namespaces: new ones, the host's, or those of another container.
 
 --pid   host | container:<x>            --uts  host
 --ipc   private | shareable | host | none | container:<x>    --cgroupns  host | private
 
-With `userns-remap` all containers have one user namespace, so that they can share the others, which
-belong to it; but for those with --userns=host.
+With `userns-remap` all containers but those with `--userns=host` have one user namespace, so that
+they can share the other namespaces, which belong to it.
 """
 
 from sampan.engine.containers.create.validate import container_of
@@ -25,7 +25,7 @@ NO_SHM = "none"
 
 
 class CannotJoin(Internal):
-    """In dockerd's words, and of its kind: it finds out in the middle of a start."""
+    """Another container's namespace can't be joined; a 500 with dockerd's words."""
 
     def __init__(self, kind: str, why: str) -> None:
         super().__init__(f"failed to join {kind} namespace: {why}")
@@ -42,7 +42,7 @@ class OtherUserNamespace(Conflict):
 
 @dataclass(frozen=True, slots=True)
 class Resolved:
-    """`ids` are those of the user namespace, if it has one."""
+    """A run's namespaces, its /dev/shm and, with a user namespace, its id map."""
 
     spec: SpecNamespaces
     shm_path: str = ""
@@ -56,27 +56,31 @@ class Namespaces:
     remapping: Remapping = NO_REMAPPING
 
     def resolve(self, container: Container, netns: str) -> Resolved:
-        """`netns` is the network namespace's path, "" the host's. Raises CannotJoin and
-        OtherUserNamespace."""
+        """Choose the namespaces of a run; `netns` is the network's path, "" for the host's.
+
+        Raises CannotJoin and OtherUserNamespace.
+        """
         host = container.host
-        ipc, shm_path = self._ipc(container)
+        ipc, shm_path = self._resolve_ipc(container)
         userns = self.remapping.of(host)
         return Resolved(
             SpecNamespaces(
                 network=netns or HOST,
-                pid=self._pid(host.PidMode),
+                pid=self._resolve_pid(host.PidMode),
                 ipc=ipc,
                 uts=HOST if host.UTSMode == "host" else PRIVATE,
                 cgroup=PRIVATE if host.CgroupnsMode == "private" else HOST,
-                user=self._user(host, userns) if userns else HOST,
+                user=self._resolve_user(host, userns) if userns else HOST,
             ),
             shm_path,
             userns.ids if userns else None,
         )
 
-    def _user(self, host: HostSettings, userns: UserNamespace) -> str:
-        """Who shares namespaces must be in the user namespace that owns them: an earlier daemon's,
-        if their container runs since then."""
+    def _resolve_user(self, host: HostSettings, userns: UserNamespace) -> str:
+        """Return the user namespace to join: that of a container whose namespaces are shared.
+
+        It may differ from `userns` if that container has run since an earlier daemon.
+        """
         path = userns.path
         for mode in (host.NetworkMode, host.IpcMode, host.PidMode):
             name = container_of(mode)
@@ -87,15 +91,15 @@ class Namespaces:
                 path = f"/proc/{target.state.pid}/ns/user"
         return path
 
-    def _pid(self, mode: str) -> str:
+    def _resolve_pid(self, mode: str) -> str:
         if mode == "host":
             return HOST
         name = container_of(mode)
         if name is None:
             return PRIVATE
-        return f"/proc/{self._running(name, 'PID').state.pid}/ns/pid"
+        return f"/proc/{self._get_running(name, 'PID').state.pid}/ns/pid"
 
-    def _running(self, name: str, kind: str) -> Container:
+    def _get_running(self, name: str, kind: str) -> Container:
         target = self.registry.find(name)
         if target is None:
             raise CannotJoin(kind, f"No such container: {name}")
@@ -103,12 +107,12 @@ class Namespaces:
             raise CannotJoin(kind, f"container {target.id} is not running")
         return target
 
-    def _ipc(self, container: Container) -> tuple[str, str]:
-        """The namespace, and the /dev/shm that goes with it."""
+    def _resolve_ipc(self, container: Container) -> tuple[str, str]:
+        """Return the container's IPC namespace and the /dev/shm that goes with it."""
         mode = container.host.IpcMode
         name = container_of(mode)
         if name is not None:
-            return self._ipc_of(self._running(name, "IPC"))
+            return self._join_ipc(self._get_running(name, "IPC"))
         match mode:
             case "host":
                 return HOST, HOST_SHM
@@ -118,9 +122,9 @@ class Namespaces:
                 return PRIVATE, str(self.paths.shm(container.id))
         return PRIVATE, ""
 
-    def _ipc_of(self, target: Container) -> tuple[str, str]:
+    def _join_ipc(self, target: Container) -> tuple[str, str]:
         if name := container_of(target.host.IpcMode):
-            return self._ipc_of(self._running(name, "IPC"))
+            return self._join_ipc(self._get_running(name, "IPC"))
         if target.host.IpcMode == "host":
             return HOST, HOST_SHM
         if target.host.IpcMode != SHAREABLE:

@@ -66,7 +66,7 @@ class TargetNotRunning(Conflict):
 
 @dataclass(frozen=True, slots=True)
 class Connected:
-    """What a start needs to know: `netns` is the namespace's path, "" the host's."""
+    """A run's place in the networks; `netns` is the namespace's path, "" for the host's."""
 
     netns: str = ""
     sandbox: str = ""
@@ -75,7 +75,7 @@ class Connected:
 
 
 def running_target(registry: ContainerRegistry, name: str, what: str) -> Container:
-    """The other container of a mode `container:<name>`. Raises NotFound or Conflict."""
+    """Return the running container of a mode `container:<name>`. Raises NotFound, Conflict."""
     target = registry.find(name)
     if target is None:
         raise NoSuchContainer(name)
@@ -113,7 +113,7 @@ class Networking:
             userns = self.remapping.of(container.host)
             unmade = NewSandbox(
                 dns=tuple(container.host.Dns or ()),
-                sees_rules=_sees_rules(container.host),
+                sees_rules=_can_change_rules(container.host),
                 make=userns.make_netns if userns else None,
             )
             sandbox = str(self.service.sandbox_path(container.id))
@@ -138,7 +138,7 @@ class Networking:
         return Connected(sandbox, sandbox, networks, ports)
 
     async def _allow_links(self, container: Container) -> None:
-        """Between the container and those that it's linked to, or that are linked to it."""
+        """Open the firewall for the links from and to the container."""
         running = [one for one in self.registry.list() if one.state.pid and one.id != container.id]
         known = {one.id: one for one in [*running, container]}
         rules: dict[tuple[str, str], list[LinkRule]] = {}
@@ -182,9 +182,11 @@ class Networking:
     async def publish(
         self, container: Container, networks: Mapping[str, Attachment]
     ) -> tuple[PublishedPort, ...]:
-        """Lead the ports asked for into the one of `networks` that leads outside, if any does."""
+        """Publish the container's ports through the one of `networks` that leads outside."""
         wanted = list(port_requests(container.config, container.host))
-        endpoint = outward([one.endpoint for one in networks.values() if one.endpoint])
+        endpoint = find_outward_endpoint(
+            [one.endpoint for one in networks.values() if one.endpoint]
+        )
         if not wanted or endpoint is None:
             return ()
         try:
@@ -199,7 +201,7 @@ class Networking:
     # --- end --------------------------------------------------------------------------------------
 
     async def disconnect(self, container: Container) -> None:
-        """Take everything down. `container` is the record of the run. Idempotent."""
+        """Remove the sandbox of a run, given the record from before its end. Idempotent."""
         if container_of(container.host.NetworkMode) is not None:
             return
         await self.service.destroy_sandbox(container.id)
@@ -208,7 +210,7 @@ class Networking:
                 self.tell("disconnect", container, attachment)
 
     async def finish_restore(self) -> None:
-        """All running containers are restored: leftovers of others go."""
+        """Reopen the running containers' links, and remove the leftovers of all others."""
         for container in self.registry.list() if self.service.links_need_leave else ():
             if container.state.pid and container.links:
                 await self._allow_links(container)
@@ -224,11 +226,11 @@ class Networking:
             endpoints,  # none, if it has left them all: it may join others
             container.ports,
             dns=tuple(container.host.Dns or ()),
-            sees_rules=_sees_rules(container.host),
+            sees_rules=_can_change_rules(container.host),
         )
 
     def tell(self, action: str, container: Container, attachment: Attachment) -> None:
-        """The `network` event of a container that came or went."""
+        """Publish the `network` event of a container's connection or disconnection."""
         name = attachment.endpoint.network_name if attachment.endpoint else ""
         kind = {HOST: HOST, NONE: NULL_DRIVER}.get(name)
         if kind is None:
@@ -238,22 +240,21 @@ class Networking:
         log.debug(fields(f"network.{action}", container=container.id, network=name))
 
 
-def _sees_rules(host: HostSettings) -> bool:
-    """Whether programs in the container can list, and change, its rules."""
+def _can_change_rules(host: HostSettings) -> bool:
+    """Return whether programs in the container can list and change its firewall rules."""
     added = {name.upper().removeprefix("CAP_") for name in host.CapAdd or ()}
     return host.Privileged or bool(added & {"ALL", "NET_ADMIN"})
 
 
 def _reword(error: SampanError, message: str) -> SampanError:
-    """The same kind of failure with the words of Docker around it."""
+    """Return an error of the same kind and hint with another message."""
     for kind in KINDS:
         if isinstance(error, kind):
             return kind(message, hint=error.hint)
     return Internal(message, hint=error.hint)
 
 
-def outward(endpoints: list[Endpoint]) -> Endpoint | None:
-    """The endpoint whose network publishes the ports: the one that leads outside, or an overlay
-    (its sandbox has a way out of its own)."""
+def find_outward_endpoint(endpoints: list[Endpoint]) -> Endpoint | None:
+    """Return the endpoint for published ports: the one with the gateway, else an overlay's."""
     overlay = next((endpoint for endpoint in endpoints if endpoint.driver == OVERLAY), None)
     return gateway_endpoint(endpoints) or overlay

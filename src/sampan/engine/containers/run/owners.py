@@ -1,6 +1,6 @@
-"""Which other containers one needs running: owners of its namespaces, and those it's linked to.
+"""Dependencies between containers: owners of shared namespaces, and targets of links. Pure.
 
-Pure. A name may belong to nobody yet, and two containers may need each other.
+A name may belong to nobody yet, and two containers may need each other.
 """
 
 from collections import defaultdict
@@ -16,7 +16,7 @@ _COMPOSE = "com.docker.compose."  # labels
 
 
 def owners_of(container: Container, find: Find) -> Iterator[Container]:
-    """Those that exist."""
+    """Yield the existing containers whose namespaces this one shares or that it links to."""
     host = container.host
     names = [container_of(mode) for mode in (host.NetworkMode, host.IpcMode, host.PidMode)]
     if BRIDGE in container.networks:
@@ -38,7 +38,7 @@ def find_network_owner(container: Container, find: Find) -> Container | None:
 
 
 def needs(container: Container, other: ContainerId, find: Find) -> bool:
-    """Whether it can't run without `other`, by however many steps."""
+    """Return whether the container can't run without `other`, directly or through others."""
     seen: set[ContainerId] = set()
     pending = [container]
     while pending:
@@ -52,7 +52,7 @@ def needs(container: Container, other: ContainerId, find: Find) -> bool:
 
 
 def missing(container: Container, find: Find) -> Collection[Container]:
-    """Owners to wait for: they don't run, and can without `container`."""
+    """Return the containers that this one must wait for: stopped, and not dependent on it."""
     found = {
         owner.id: owner
         for owner in owners_of(container, find)
@@ -62,7 +62,10 @@ def missing(container: Container, find: Find) -> Collection[Container]:
 
 
 def group_to_stop(containers: Sequence[Container], find: Find) -> Iterator[Sequence[Container]]:
-    """Yield groups that stop one after the other. Containers that use each other stop together."""
+    """Yield groups to stop in turn, users before what they use; a cycle is one group.
+
+    Besides namespaces and links, Compose's `depends_on` counts.
+    """
     services: defaultdict[tuple[str, str], set[ContainerId]] = defaultdict(set)
     for one in containers:
         if name := one.labels.get(f"{_COMPOSE}service"):

@@ -1,9 +1,8 @@
-"""Which containers have a user namespace (`userns-remap`), and whose owners their files have.
+"""Decides which containers have a user namespace (`userns-remap`), and who owns their files.
 
-What is on the disk has the owners that containers see, with and without the setting. So a container
-may have been made before it was switched on or off: what it gets is decided at each start. One that
-can't have a user namespace (privileged, with the host's network or processes) and is from before
-runs as it always did; with the setting on nobody can make such a one without `--userns=host`.
+Files on the disk have the owners that containers see, with and without the setting. So the choice
+is made anew at each start. An older container that can't have a user namespace (privileged, or with
+the host's network or processes) runs as it always did; new ones need `--userns=host`.
 """
 
 from collections.abc import Iterable
@@ -21,7 +20,7 @@ HOST = "host"
 
 
 class NoUserNamespace(InvalidArgument):
-    """dockerd's words."""
+    """The container's settings exclude a user namespace."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,13 +32,13 @@ class Remapping:
     flat_binds: frozenset[str] = frozenset()
 
     def of(self, host: HostSettings) -> UserNamespace | None:
-        """What the next start of a container with these settings gets."""
+        """Return the user namespace that a container with these settings gets at its next start."""
         if self.userns is None or host.UsernsMode == HOST or find_conflict(host):
             return None
         return self.userns
 
     def ids(self, container: Container) -> IdMap | None:
-        """By which its files are shown now: as its run began, or as the next one will."""
+        """Return the id map of the container's present run, or else of its next one."""
         if container.state.pid:
             try:
                 return idmap.read(container.state.pid)
@@ -49,7 +48,7 @@ class Remapping:
         return own.ids if own else None
 
     def find_unfit(self, containers: Iterable[Container]) -> list[Container]:
-        """Those that run as the host's root although nobody asked for that."""
+        """Return the containers that can't be remapped although they lack `--userns=host`."""
         if self.userns is None:
             return []
         return [
@@ -57,7 +56,7 @@ class Remapping:
         ]
 
     def check(self, host: HostSettings) -> None:
-        """Of a new container. Raises NoUserNamespace."""
+        """Raise NoUserNamespace if a new container's settings conflict with remapping."""
         if self.userns is None or host.UsernsMode == HOST:
             return
         if reason := find_conflict(host):
@@ -70,7 +69,7 @@ NO_REMAPPING = Remapping()
 
 
 def find_conflict(host: HostSettings) -> str:
-    """Why it can't have a user namespace; "" if it can."""
+    """Return why a container with these settings can't have a user namespace, or ""."""
     if host.Privileged:
         return (
             "privileged mode is incompatible with user namespaces.  You must run the container in"

@@ -54,7 +54,10 @@ class Remover(ContainerVerb):
     async def remove(
         self, text: str, *, force: bool = False, volumes: bool = False, link: bool = False
     ) -> None:
-        """Raises NoSuchContainer, CannotRemove (it runs) and RemovalInProgress."""
+        """Remove a container, killing it first with `force`; with `link`, only that link.
+
+        Raises NoSuchContainer, CannotRemove (it runs) and RemovalInProgress.
+        """
         if link:
             await self._remove_link(text)
             return
@@ -65,7 +68,7 @@ class Remover(ContainerVerb):
             if container.state.running:
                 if not force:
                     break
-                await self._end(container)
+                await self._kill(container)
             async with self.registry.lock(container.id):
                 present = self.registry.find(container.id)
                 if present is None:  # AutoRemove was quicker
@@ -76,7 +79,7 @@ class Remover(ContainerVerb):
             container = present  # somebody has started it again
         raise CannotRemove(container)
 
-    async def _end(self, container: Container) -> None:
+    async def _kill(self, container: Container) -> None:
         self.restarts.call_off(container.id)
         with self.registry.leaving(container.id):
             try:
@@ -86,7 +89,7 @@ class Remover(ContainerVerb):
             await self.stopper.end_by_force(container.id)
 
     async def _remove_link(self, text: str) -> None:
-        """`text` is /parent/alias."""
+        """Remove the link that `text` names as /parent/alias."""
         parent_name, slash, alias = text.strip("/").partition("/")
         if not slash:
             raise Conflict("Conflict, cannot remove the default link name of the container")
@@ -97,13 +100,15 @@ class Remover(ContainerVerb):
         await self.registry.update(parent.id, partial(record.with_links, links=kept))
 
     async def prune(self, filters: Filters) -> tuple[Sequence[str], int]:
-        """Remove all that don't run: their ids, and the bytes that they had written."""
+        """Remove the matching stopped containers; return their ids and the bytes freed."""
         filters.check_keys(PRUNE_FILTERS)
-        before_ns = _until_ns(filters)
+        before_ns = _parse_until_ns(filters)
         if self._pruning.locked():
             raise Conflict("a prune operation is already running")
         async with self._pruning:
-            chosen = [one.id for one in self.registry.list() if _prunable(one, filters, before_ns)]
+            chosen = [
+                one.id for one in self.registry.list() if _is_prunable(one, filters, before_ns)
+            ]
             room = asyncio.Semaphore(PRUNED_AT_ONCE)
             pruning = (self._prune(identifier, room) for identifier in chosen)
             found = await asyncio.gather(*pruning, return_exceptions=True)
@@ -118,7 +123,7 @@ class Remover(ContainerVerb):
         return removed, reclaimed
 
     async def _prune(self, identifier: ContainerId, room: asyncio.Semaphore) -> int | None:
-        """The bytes that it had written; None if it was started or removed meanwhile."""
+        """Remove one container and return its size; None if it was started or removed meanwhile."""
         async with room:
             if identifier in self.live.starts:  # its start may hang, on a dead file server
                 return None
@@ -130,7 +135,7 @@ class Remover(ContainerVerb):
             return size
 
 
-def _prunable(container: Container, filters: Filters, before_ns: int | None) -> bool:
+def _is_prunable(container: Container, filters: Filters, before_ns: int | None) -> bool:
     return (
         not container.state.running
         and not container.state.removing
@@ -140,7 +145,7 @@ def _prunable(container: Container, filters: Filters, before_ns: int | None) -> 
     )
 
 
-def _until_ns(filters: Filters) -> int | None:
+def _parse_until_ns(filters: Filters) -> int | None:
     values = filters.get("until")
     if not values:
         return None

@@ -20,7 +20,7 @@ class Restarts:
         self._held: set[ContainerId] = set()
 
     def decide(self, container: Container, *, exit_code: int, now_ns: int) -> Decision:
-        """What to do at the end of a run. `container` is its record from before the end."""
+        """Decide whether and when to restart a container, given its record from before the end."""
         decision = restart.after_exit(
             container.host.RestartPolicy,
             exit_code=exit_code,
@@ -36,7 +36,7 @@ class Restarts:
         return decision
 
     async def pause(self, identifier: ContainerId, delay_s: float) -> bool:
-        """Wait before a restart; False when it was called off."""
+        """Wait before a restart; return False if it was called off."""
         wait = self._waits[identifier] = asyncio.Event()
         try:
             async with asyncio.timeout(delay_s):
@@ -49,7 +49,7 @@ class Restarts:
         return False
 
     def call_off(self, identifier: ContainerId) -> None:
-        """A user stops or removes the container. Idempotent."""
+        """Cancel a pending restart and reset the container's delay. Idempotent."""
         self._delays_s.pop(identifier, None)
         if (wait := self._waits.get(identifier)) is not None:
             wait.set()
@@ -57,6 +57,7 @@ class Restarts:
     # `docker restart` ends a run that neither a policy nor AutoRemove may act upon.
 
     def hold(self, identifier: ContainerId) -> None:
+        """Keep restart policy and AutoRemove from acting on the container until `let_go`."""
         self._held.add(identifier)
 
     def is_held(self, identifier: ContainerId) -> bool:

@@ -63,13 +63,13 @@ class Restorer(ContainerVerb):
     updater: Updater
 
     async def restore(self) -> None:
-        """Once, after the registry was loaded and networking started, before clients are served."""
+        """Reconcile all containers with the machine. Call once, before clients are served."""
         running: set[ContainerId] = set()
         starts: list[tuple[Container, Decision]] = []
         await self.workers.run(self._remake_homes)
         for container in self.registry.list():
-            if self._place(container) is not container:
-                await self.registry.update_unsaved(container.id, self._place)
+            if self._update_paths(container) is not container:
+                await self.registry.update_unsaved(container.id, self._update_paths)
         reached = await self._reach()
         for container in self.registry.list():
             try:
@@ -92,8 +92,8 @@ class Restorer(ContainerVerb):
             work = self.starter.restart_after(container.id, decision.delay_s)
             self.background.spawn(work, what=f"restart {container.id}")
 
-    def _place(self, container: Container) -> Container:
-        """With the paths of today: the data root may have moved to another disk."""
+    def _update_paths(self, container: Container) -> Container:
+        """Return the record with today's log and volume paths: the data root may have moved."""
         log_path = (
             container.log_path and f"{self.paths.homes}/{container.id}/{container.id}-json.log"
         )
@@ -108,10 +108,7 @@ class Restorer(ContainerVerb):
         return replace(container, mounts=mounts, log_path=log_path)
 
     async def _reach(self) -> dict[ContainerId, Reached]:
-        """What became of the runs that an earlier daemon has left a folder of.
-
-        Hundreds of monitors are asked at once: each has to wake up before it can answer.
-        """
+        """Ask the monitors of an earlier daemon, many at once, for their task or exit status."""
         room = asyncio.Semaphore(REACHED_AT_ONCE)
 
         async def reach(container: Container) -> Task | ExitStatus | None:
@@ -130,32 +127,34 @@ class Restorer(ContainerVerb):
     async def _restore(
         self, container: Container, found: Reached, running: set[ContainerId]
     ) -> Decision | None:
+        """Adopt a container's run or handle its end; return whether to restart it."""
         if isinstance(found, BaseException):
             raise found
         if isinstance(found, Task):
             if not await self._adopt(container, found):
-                return await self._at_rest(container)
+                return await self._restore_stopped(container)
             running.add(container.id)
             return None
         if isinstance(found, ExitStatus) and self._is_new(container, found):
-            return await self._ended(container, found)
+            return await self._handle_end(container, found)
         if container.state.pid:
             status = ExitStatus(REBOOTED, gotime.now_ns())
-            return await self._ended(container, status, seen=False)
-        return await self._at_rest(container)
+            return await self._handle_end(container, status, seen=False)
+        return await self._restore_stopped(container)
 
     def _is_new(self, container: Container, status: ExitStatus) -> bool:
-        """The end isn't in the record yet; also of a run whose start wasn't committed."""
+        """Return whether an exit isn't in the container's record yet."""
         return status.exited_ns > container.state.finished_ns
 
     # --- running ----------------------------------------------------------------------------------
 
     async def _adopt(self, container: Container, task: Task) -> bool:
+        """Take over a running task; end it and return False if its start wasn't committed."""
         if not container.state.pid:
             # launched, but the start was never committed: nobody was told that it runs
             log.info(fields("container.start_undone", id=container.id))
             await task.end()
-            await self._undone(container)
+            await self._remove_unstarted(container)
             return False
         self.rootfs.adopt(container.id)
         try:
@@ -173,35 +172,36 @@ class Restorer(ContainerVerb):
 
     # --- ended ------------------------------------------------------------------------------------
 
-    async def _ended(
+    async def _handle_end(
         self, container: Container, status: ExitStatus, *, seen: bool = True
     ) -> Decision | None:
-        """A run that its policy began counts, committed or not: nobody else would go on."""
+        """Handle a run that ended without a daemon; `seen` is False after a reboot."""
         spec = self.task_files.spec(container)
         if not container.state.pid and not container.state.restarting:
             # its start was never committed, nor seen by anybody
-            await self._undone(container)
+            await self._remove_unstarted(container)
             await self.tasks.discard(spec)
-            return await self._at_rest(container)
+            return await self._restore_stopped(container)
         decision = await self.exits.handle(container.id, None, status)
         await self.tasks.discard(spec)
         if seen or container.id not in self.registry:
             return decision
         present = self.registry.get(container.id)
-        return _at_start(present, was_running=True)
+        return _decide_at_boot(present, was_running=True)
 
-    async def _undone(self, container: Container) -> None:
-        """Who asked for the start has gone with the old daemon: nobody else would remove it."""
+    async def _remove_unstarted(self, container: Container) -> None:
+        """Remove an AutoRemove container whose start was never committed."""
         if container.auto_remove:
             await self.eraser.erase(container, volumes=True)
 
-    async def _at_rest(self, container: Container) -> Decision | None:
+    async def _restore_stopped(self, container: Container) -> Decision | None:
+        """Finish a stopped container's removal, or return its policy's decision at boot."""
         if container.id not in self.registry:  # gone with its start
             return None
         if container.state.removing or container.auto_remove:  # never started, too: as with dockerd
             await self.eraser.erase(container, volumes=container.auto_remove)
             return None
-        decision = _at_start(container, was_running=container.state.restarting)
+        decision = _decide_at_boot(container, was_running=container.state.restarting)
         if container.state.restarting and not decision.restart:
             await self.registry.update(container.id, record.restart_given_up)
         return decision if container.state.started_ns else None
@@ -209,7 +209,7 @@ class Restorer(ContainerVerb):
     # --- leftovers --------------------------------------------------------------------------------
 
     def _remake_homes(self) -> None:
-        """A power cut may take the newest ones: they aren't synced, as creating must be quick."""
+        """Make containers' directories that a power cut took: they aren't synced."""
         self.paths.homes.mkdir(parents=True, exist_ok=True, mode=0o711)
         present = {home.name for home in self.paths.homes.iterdir()}
         for container in self.registry.list():
@@ -218,7 +218,7 @@ class Restorer(ContainerVerb):
                     self.paths.home(container.id).mkdir(exist_ok=True, mode=0o710)
 
     def _clean_files(self, running: set[ContainerId]) -> None:
-        """Mounts first, then what they hold. Blocks."""
+        """Remove mounts, snapshots, homes and anonymous volumes that nothing uses. Blocks."""
         self.rootfs.clean(running)
         self.shm.clean(running)
         self.images.clean(running)
@@ -233,7 +233,7 @@ class Restorer(ContainerVerb):
         self.volumes.sweep({one.id for one in self.registry.list()}, self.registry.volumes_in_use())
 
     async def _discard_tasks(self, running: set[ContainerId]) -> None:
-        """Task folders that belong to no run, with the runtime's state of them."""
+        """Remove the task folders that belong to no run, and the runtime's state of them."""
         if not self.paths.task_dirs.exists():
             return
         for folder in self.paths.task_dirs.iterdir():
@@ -242,11 +242,11 @@ class Restorer(ContainerVerb):
 
 
 def is_container_key(key: str) -> bool:
-    """Containers' snapshots are called by their ids; others (builds) have owners of their own."""
+    """Return whether a snapshot's key is a container id, and not that of a build step."""
     return len(key) == 64 and all(digit in "0123456789abcdef" for digit in key)
 
 
-def _at_start(container: Container, *, was_running: bool) -> Decision:
+def _decide_at_boot(container: Container, *, was_running: bool) -> Decision:
     return restart.at_daemon_start(
         container.host.RestartPolicy,
         was_running=was_running,

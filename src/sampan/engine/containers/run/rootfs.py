@@ -34,8 +34,10 @@ log = logging.getLogger(__name__)
 
 
 def _remove_mount_point(target: Path) -> None:
-    """With folders in it that something was mounted on; files are never taken away, as they would
-    be somebody's if an unmount was incomplete."""
+    """Remove a mount point and the empty folders in it, but no files below it.
+
+    After an incomplete unmount such files would be somebody's.
+    """
     if not target.is_dir():  # what a volume's file was mounted on
         target.unlink()
         return
@@ -55,7 +57,9 @@ class RootFilesystems:
         is_shifted: Callable[[ContainerId], bool] = lambda _: False,
         group: int = 0,
     ) -> None:
-        """`group`: that of root in the containers' user namespace, who must get to the mounts."""
+        """`group` is root's group in the containers' user namespace, which must reach the
+        mounts.
+        """
         self._snapshots = snapshots
         self._is_shifted = is_shifted
         self._group = group
@@ -74,7 +78,7 @@ class RootFilesystems:
         self._snapshots.prepare_all({SnapshotKey(one): chain for one, chain in chains.items()})
 
     async def acquire(self, identifier: ContainerId, *, volatile: bool = False) -> Path:
-        """Become a user of the mount; mounts it for the first one."""
+        """Count one more user of a container's root, mount it for the first, return its path."""
         async with self._locks.hold(identifier):
             return await self._acquire(identifier, volatile)
 
@@ -102,12 +106,12 @@ class RootFilesystems:
             await self._workers.run(self._unmount, identifier)
 
     def adopt(self, identifier: ContainerId) -> None:
-        """A container runs on the mount that an earlier daemon made."""
+        """Count a running container as the user of the mount that an earlier daemon made."""
         self._users[identifier] = 1
 
     @asynccontextmanager
     async def mounted(self, identifier: ContainerId) -> AsyncIterator[Path]:
-        """The root file system at a path of the host, for the time of the block."""
+        """Keep the root file system mounted for the block, and yield its path."""
         path = await self.acquire(identifier)
         try:
             yield path
@@ -118,9 +122,11 @@ class RootFilesystems:
     async def viewed(
         self, identifier: ContainerId, view: Callable[[Path], Path], *, writing: bool = True
     ) -> AsyncIterator[Path]:
-        """As `mounted`, with what `view` makes of the path, in a worker. No removal comes between
-        the two: `view` sees the mount, never the directory below it. Without `writing` it is asked
-        twice if it can't do without (EROFS)."""
+        """Mount the root, and yield what `view` makes of its path, in a worker.
+
+        No removal comes between the two. Without `writing` the mount is read-only; if `view` fails
+        for that, the mount is made writable and `view` is called again.
+        """
         async with self._locks.hold(identifier):
             root = await self._acquire(identifier, volatile=False, writing=writing)
             try:
@@ -140,7 +146,7 @@ class RootFilesystems:
             await self._workers.run(self._remove, identifier, mounted)
 
     def clean(self, running: set[ContainerId]) -> None:
-        """At start: unmount what no running container uses. Blocks."""
+        """Unmount the roots of containers that don't run. At start; blocks."""
         # no way in for other users of the host: images have setuid programs
         self._paths.rootfs_mounts.mkdir(parents=True, exist_ok=True, mode=0o700)
         os.chown(self._paths.rootfs_mounts, 0, self._group)
@@ -154,7 +160,7 @@ class RootFilesystems:
                     log.warning(fields("mount not removed", path=target, reason=error))
 
     def size_bytes(self, identifier: ContainerId) -> int:
-        """What the container wrote. Blocks."""
+        """Return the size of the container's writable layer. Blocks."""
         return self._snapshots.usage(identifier).size_bytes
 
     def _view(self, identifier: ContainerId, view: Callable[[Path], Path], root: Path) -> Path:

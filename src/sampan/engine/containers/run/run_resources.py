@@ -1,8 +1,7 @@
-"""What a run needs besides its process: root file system, volumes, networks, /dev/shm, a monitor.
+"""A run's resources besides its process: root file system, volumes, networks, /dev/shm, monitor.
 
-`acquire` gets all of it at once, as far as the parts don't depend on each other, and pushes an undo
-for each; `release` gives it back after the end. The parts find out by themselves, from what is on
-the disk and in the kernel, what an earlier daemon left (see `restore.py`).
+`acquire` gets them side by side and pushes an undo for each; `release` gives them back after the
+end. Each part finds an earlier daemon's leftovers by itself (see `restore.py`).
 """
 
 import asyncio
@@ -31,7 +30,7 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Acquired:
-    """The task's monitor may still be coming up (`await_ready`)."""
+    """The resources of a start; the task's monitor may still be coming up (`await_ready`)."""
 
     rootfs: Path
     connected: Connected
@@ -50,7 +49,7 @@ class RunResources:
     _hierarchies: HierarchyMounts = field(default_factory=HierarchyMounts, init=False)
 
     async def acquire(self, container: Container, undo: AsyncExitStack) -> Acquired:
-        """Everything or, once `undo` has run, nothing."""
+        """Get all resources of a run side by side, and push their release on `undo`."""
         self._hierarchies.complete()
         root = self.rootfs.acquire(container.id, volatile=container.auto_remove)
         network = self.networking.connect(container)
@@ -72,14 +71,11 @@ class RunResources:
         return Acquired(rootfs, connected, task)
 
     async def disconnect(self, container: Container) -> None:
-        """After the end of a run: its addresses, names and ports are free when this returns.
-
-        `container` is its record from before the end, here and in `release`.
-        """
+        """Free a run's addresses, names and ports, given its record from before the end."""
         await shielded(partial(self.networking.disconnect, container), what="disconnect")
 
     async def release(self, container: Container) -> None:
-        """The rest. Slow at times: the kernel writes the root's data back when it's unmounted."""
+        """Release an ended run's mounts. Can be slow: unmounting the root writes its data back."""
         await asyncio.gather(
             shielded(partial(self._release_rootfs, container), what="unmount the root"),
             shielded(partial(self.volumes.release, container), what="release volumes"),

@@ -1,8 +1,8 @@
-"""Which seccomp profile a container gets, resolved and compiled once for the latest equal ones.
+"""Chooses a container's seccomp profile; the latest ones stay resolved and compiled.
 
 `--security-opt seccomp=` may say `unconfined`, `builtin`, or be the profile's text (the CLI sends
-the file's content). Privileged containers have none unless they ask for one. Thread-safe: of those
-that ask at once, as the first ones of a project do, one computes.
+the file's content). Privileged containers have none unless they ask for one. Thread-safe: if
+several threads ask at once, one computes.
 """
 
 from collections.abc import Mapping, Sequence
@@ -34,7 +34,7 @@ class SeccompChoice:
     def of(
         self, host: HostSettings, capabilities: Sequence[str]
     ) -> tuple[dict[str, Any] | None, Mapping[str, str]]:
-        """The OCI profile, and annotations with its compiled form (crun's; others ignore it)."""
+        """Return the OCI seccomp profile, and annotations with its compiled form for crun."""
         text = security_options.find(host.SecurityOpt, "seccomp")
         text = text or (UNCONFINED if host.Privileged else BUILTIN)
         if text == UNCONFINED:

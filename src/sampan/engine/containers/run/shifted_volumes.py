@@ -26,7 +26,7 @@ class ShiftedVolumes:
     pins: Path
 
     def shown(self, userns: UserNamespace, held: ExitStack) -> Callable[[MountPoint], MountPoint]:
-        """Gives a mount whose volume is there a source for the user namespace. Blocks."""
+        """Return a function that gives a volume's mount an id-mapped source until `held` closes."""
         return partial(self._show, userns, held)
 
     def _show(self, userns: UserNamespace, held: ExitStack, point: MountPoint) -> MountPoint:

@@ -32,12 +32,12 @@ class SharedMemory:
             await self.workers.run(self._mount, container)
 
     async def release(self, container: Container) -> None:
-        """Idempotent."""
+        """Unmount the container's shareable /dev/shm. Idempotent."""
         if is_shareable(container):
             await self.workers.run(_unmount, self.paths.shm(container.id))
 
     def clean(self, running: set[ContainerId]) -> None:
-        """At start: what no running container uses. Blocks."""
+        """Unmount the /dev/shm of containers that don't run. At start; blocks."""
         if self.paths.shm_mounts.exists():
             for target in self.paths.shm_mounts.iterdir():
                 if target.name not in running:

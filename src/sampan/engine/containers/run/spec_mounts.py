@@ -44,9 +44,10 @@ def build(
     *,
     show: Callable[[MountPoint], MountPoint] = lambda point: point,
 ) -> tuple[SpecMount, ...]:
-    """Blocks on volume subpaths only: they are mounted below `pins` until `held` is closed.
+    """Return the container's mounts for config.json, parents first. Blocks.
 
-    `show` gives each its last source (see shifted_volumes.py).
+    Subpaths of volumes are mounted below `pins` until `held` is closed. `show` may replace each
+    mount's source (see shifted_volumes.py).
     """
     mounts = [_mount(show(_pinned(point, pins, held))) for point in container.mounts]
     mounts += [
@@ -71,17 +72,17 @@ def build(
 
 
 def with_modes(mounts: Sequence[SpecMount], rootfs: Path) -> tuple[SpecMount, ...]:
-    """A tmpfs has the mode of the directory that it covers unless another one was asked for.
+    """Give each tmpfs without a mode that of the directory it covers, made if missing.
 
-    runc does so and crun doesn't: sshd and others refuse a /root or /run that everybody may write
-    to. One without a directory is for everybody; it is made here, for the next start to find.
+    runc does so and crun doesn't; sshd and others refuse a /root or /run that everybody may write
+    to.
     """
     places = {f"{mount.destination}/" for mount in mounts}
     found = []
     for mount in mounts:
         chosen = any(word.startswith("mode=") for word in mount.options)
         if mount.type == "tmpfs" and not chosen and _is_on_rootfs(mount.destination, places):
-            mode = f"mode={_covered_mode(rootfs, mount.destination):o}"
+            mode = f"mode={_read_covered_mode(rootfs, mount.destination):o}"
             mount = replace(mount, options=(*mount.options, mode))
         found.append(mount)
     return tuple(found)
@@ -92,7 +93,7 @@ def _is_on_rootfs(destination: str, places: Collection[str]) -> bool:
 
 
 def with_locked_options(mounts: Sequence[SpecMount]) -> tuple[SpecMount, ...]:
-    """For a container with a user namespace. crun finds them out by itself, runc fails."""
+    """Add the options that a user namespace can't drop to each bind; runc fails without."""
     return tuple(
         replace(mount, options=(*mount.options, *locked_options(mount.source)))
         if mount.type == "bind"
@@ -101,7 +102,8 @@ def with_locked_options(mounts: Sequence[SpecMount]) -> tuple[SpecMount, ...]:
     )
 
 
-def _covered_mode(rootfs: Path, place: str) -> int:
+def _read_covered_mode(rootfs: Path, place: str) -> int:
+    """Return the mode of a directory in the root; make it for everybody if it is missing."""
     covered = resolve_beneath(rootfs, place)
     if not covered.exists():
         make_dirs_beneath(rootfs, place)
@@ -130,7 +132,7 @@ def _mount(point: MountPoint) -> SpecMount:
 
 
 def _pinned(point: MountPoint, pins: Path, held: ExitStack) -> MountPoint:
-    """With a subpath as what is there now, whatever users of the volume put in its place."""
+    """Bind a mount's subpath to a place of our own, so that nobody can swap it for a link."""
     if not point.subpath:
         return point
     try:
@@ -149,10 +151,7 @@ def _pinned(point: MountPoint, pins: Path, held: ExitStack) -> MountPoint:
 
 
 def _check_not_in_proc(mount: SpecMount, place: str) -> None:
-    """A mount over /proc would hide what the runtime masks and locks there; runc's rule.
-
-    `place` is where it ends, whatever links lead there.
-    """
+    """Refuse a mount whose real `place` would hide the runtime's masks in /proc, as runc does."""
     if place == "/proc":
         if not Path(mount.source).is_mount() or not (Path(mount.source) / "self/stat").exists():
             raise InvalidArgument('"/proc" cannot be mounted because it is not of type proc')
@@ -161,7 +160,7 @@ def _check_not_in_proc(mount: SpecMount, place: str) -> None:
 
 
 def _check_propagation(source: str, propagation: str) -> None:
-    """What isn't shared on the host can't be shared with a container."""
+    """Refuse shared or slave propagation from a source that isn't mounted so on the host."""
     wanted = propagation.removeprefix("r")
     if wanted == "private":
         return
@@ -174,7 +173,7 @@ def _check_propagation(source: str, propagation: str) -> None:
 
 
 def make_sources(points: Iterable[MountPoint]) -> None:
-    """`-v` makes missing host directories; others must be there. Blocks."""
+    """Make the missing host directories of `-v`; raise NoBindSource for others. Blocks."""
     for point in points:
         if point.type != "bind":
             continue
@@ -192,7 +191,7 @@ def make_sources(points: Iterable[MountPoint]) -> None:
 
 
 def make_pin(folder: Path, *, directory: bool) -> Path:
-    """Something to mount on."""
+    """Make a temporary directory or file to mount on; a daemon's start removes leftovers."""
     if directory:
         return Path(tempfile.mkdtemp(prefix="pin-", dir=folder))
     descriptor, path = tempfile.mkstemp(prefix="pin-", dir=folder)
@@ -201,7 +200,7 @@ def make_pin(folder: Path, *, directory: bool) -> Path:
 
 
 def drop_pin(pin: Path) -> None:
-    """Neither call can reach what was mounted."""
+    """Unmount and remove a temporary mount point, without touching the mounted files."""
     unmount(pin, lazy=True)
     if pin.is_dir():
         pin.rmdir()

@@ -64,7 +64,10 @@ class Starter(ContainerVerb):
     probes: HealthChecks
 
     async def start(self, text: str) -> None:
-        """Raises NotModified when it runs, Conflict (paused, being removed), CommandFailed, ..."""
+        """Start a container; the start goes on if the caller is cancelled.
+
+        Raises NotModified if it runs, Conflict (paused, being removed) and CommandFailed.
+        """
         identifier = self.registry.get(text).id
         with self.live.starts.underway(identifier):  # from now on, and `_start` to its own end
             self.restarts.call_off(identifier)
@@ -79,9 +82,9 @@ class Starter(ContainerVerb):
                 await self._launch(record.start_asked(container), by_user=True)
 
     async def _await_owners(self, container: Container) -> None:
-        """Clients start all that they made at once, in any order."""
+        """Wait briefly for the containers that this one needs: clients start them in any order."""
         starts = self.live.starts
-        for owner in self._missing_owners(container):
+        for owner in self._list_missing_owners(container):
             await starts.until(partial(self._is_coming_up, owner.id), OWNER_BEGINS_S)
             with suppress(StillStarting):
                 await starts.settle(owner.id)
@@ -90,7 +93,7 @@ class Starter(ContainerVerb):
         container = self.registry.find(identifier)
         return identifier in self.live.starts or bool(container and container.state.pid)
 
-    def _missing_owners(self, container: Container) -> Collection[Container]:
+    def _list_missing_owners(self, container: Container) -> Collection[Container]:
         try:
             return owners.missing(container, self.registry.find)
         except InvalidArgument:  # a name for several: the start will say so
@@ -179,7 +182,7 @@ class Starter(ContainerVerb):
             return await self.registry.update(container.id, change)
 
     async def _keep_failure(self, container: Container, error: Exception) -> Exception:
-        """Keep the error in the state and return what the client is told."""
+        """Record a failed start, apply AutoRemove, and return the error for the client."""
         told, code = _explain(error)
         text = told.message if isinstance(told, SampanError) else str(told)
         change = partial(record.start_failed, error=text, exit_code=code)
@@ -209,8 +212,10 @@ class Starter(ContainerVerb):
             await self.restart_after(identifier, decision.delay_s)
 
     async def restart_after(self, identifier: ContainerId, delay_s: float) -> None:
-        """Do what a policy decided, after its pause; again while the start fails and the policy
-        says so. Containers whose namespaces this one shares come first."""
+        """Restart a container after `delay_s`, and again while that fails and its policy allows.
+
+        Containers whose namespaces this one shares come first.
+        """
         decision: Decision | None = Decision(True, delay_s, "")
         while decision and decision.restart:
             if not await self.restarts.pause(identifier, decision.delay_s):
@@ -226,11 +231,11 @@ class Starter(ContainerVerb):
         return container is not None and container.state.restarting
 
     def _awaits_owners(self, identifier: ContainerId) -> bool:
-        """Whether one that it needs is still to be started, by its own policy or by a user."""
+        """Return whether a container that this one needs is still about to be started."""
         container = self.registry.find(identifier)
         return container is not None and any(
             owner.state.restarting or owner.id in self.live.starts
-            for owner in self._missing_owners(container)
+            for owner in self._list_missing_owners(container)
         )
 
 
@@ -245,7 +250,7 @@ def _check_startable(container: Container) -> None:
 
 
 def _explain(error: Exception) -> tuple[Exception, int]:
-    """What a failed start answers, and the exit code that inspect shows."""
+    """Return the error that a failed start answers, and the exit code that inspect shows."""
     if isinstance(error, OSError):
         return SystemFailed(error), FAILED
     if not isinstance(error, LaunchFailed):

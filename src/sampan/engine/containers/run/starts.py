@@ -42,28 +42,28 @@ class Starts:
 
     @contextmanager
     def underway(self, identifier: ContainerId) -> Iterator[None]:
-        """May be nested: a restart has a start in it."""
+        """Mark a container as being started for the block. May be nested."""
         self._underway[identifier] += 1
-        self._tell()
+        self._wake_waiters()
         try:
             yield
         finally:
             self._underway[identifier] -= 1
             if not self._underway[identifier]:
                 del self._underway[identifier]
-            self._tell()
+            self._wake_waiters()
 
     async def settle(self, identifier: ContainerId) -> None:
-        """Until the container isn't being started. Raises StillStarting."""
+        """Wait until the container isn't being started. Raises StillStarting."""
         if identifier not in self._underway:
             return
         if not await self.until(lambda: identifier not in self._underway, self._patience_s):
             raise StillStarting(identifier)
 
     async def wait_settled(self, registry: ContainerRegistry, text: str) -> Container:
-        """The record of a container, once it says what is. Raises NoSuchContainer, StillStarting.
+        """Return a container's record, after waiting for its start if one is underway.
 
-        What runs is never waited for, also when it's being restarted.
+        Raises NoSuchContainer, StillStarting.
         """
         container = registry.get(text)
         if container.state.running or container.id not in self._underway:
@@ -72,8 +72,7 @@ class Starts:
         return registry.get(container.id)
 
     async def until(self, condition: Callable[[], bool], limit_s: float | None = None) -> bool:
-        """Wait for `condition`, which is looked at whenever a start begins or ends; whether it
-        came true within `limit_s`."""
+        """Wait for `condition`, checked as starts begin and end; return whether it came in time."""
         with suppress(TimeoutError):
             async with asyncio.timeout(limit_s):
                 while not condition():
@@ -82,6 +81,6 @@ class Starts:
                             await self._news.wait()
         return condition()
 
-    def _tell(self) -> None:
+    def _wake_waiters(self) -> None:
         self._news.set()
         self._news = asyncio.Event()

@@ -47,14 +47,17 @@ class Stopper(ContainerVerb):
     async def stop(
         self, text: str, timeout_s: int | None = None, signal_name: str | None = None
     ) -> None:
-        """Raises NotModified when it doesn't run. A negative timeout waits for ever."""
+        """Send the stop signal, and SIGKILL after the timeout (negative: never); wait for the end.
+
+        Raises NotModified if the container doesn't run.
+        """
         container = await self.wait_settled(text)
         if not container.state.running:
             raise NotModified(f"container {container.id} is already stopped")
         number = parse_signal(signal_name) if signal_name else stop_signal(container)
         await self.registry.update(container.id, record.stop_asked)
-        await self._end(container.id, number, self._limit_s(container, timeout_s))
-        self._tell(container.id, "stop")
+        await self._end(container.id, number, self._choose_timeout_s(container, timeout_s))
+        self._publish(container.id, "stop")
 
     async def kill(self, text: str, signal_name: str = "") -> None:
         """Send a signal; SIGKILL also waits for the end. Raises CannotKill and InvalidSignal."""
@@ -80,16 +83,16 @@ class Stopper(ContainerVerb):
         self.restarts.hold(container.id)
         try:
             if container.state.running:
-                await self._end(container.id, number, self._limit_s(container, timeout_s))
-                self._tell(container.id, "stop")
+                await self._end(container.id, number, self._choose_timeout_s(container, timeout_s))
+                self._publish(container.id, "stop")
         finally:
             self.restarts.let_go(container.id)
         with suppress(NotModified):  # somebody else has started it
             await self.starter.start(container.id)
-        self._tell(container.id, "restart")
+        self._publish(container.id, "restart")
 
     async def end_by_force(self, identifier: ContainerId) -> None:
-        """SIGKILL, and wait until the end has been handled. Not running is fine."""
+        """Send SIGKILL and wait until the end is handled; do nothing if it doesn't run."""
         await self._end(identifier, int(signal.SIGKILL), None)
 
     async def stop_all(self, endless_s: float) -> None:
@@ -101,7 +104,7 @@ class Stopper(ContainerVerb):
         for container in running:
             self.restarts.hold(container.id)
         for group in group_to_stop(running, self.registry.find):
-            limits = [self._limit_s(one, None) for one in group]
+            limits = [self._choose_timeout_s(one, None) for one in group]
             limits_s = [endless_s if limit is None else limit for limit in limits]
             notify(f"EXTEND_TIMEOUT_USEC={int((max(limits_s) + KILL_TIMEOUT_S) * 1_000_000)}")
             ends = (
@@ -113,7 +116,7 @@ class Stopper(ContainerVerb):
                     log.error("container not stopped", exc_info=result)
 
     async def wait_settled(self, text: str) -> Container:
-        """Its record once no start or restart is underway that would make it run.
+        """Return a container's record once no start or restart of it is underway.
 
         Raises NoSuchContainer and StillStarting.
         """
@@ -127,7 +130,7 @@ class Stopper(ContainerVerb):
     # --- inside -----------------------------------------------------------------------------------
 
     async def _end(self, identifier: ContainerId, number: int, timeout_s: float | None) -> None:
-        """Until it is down: `number`, after `timeout_s` SIGKILL."""
+        """Send signal `number`, then SIGKILL after `timeout_s`, and wait for the end."""
         container = self.registry.find(identifier)
         if container is not None and container.state.restarting:
             await self._call_off(identifier)
@@ -139,10 +142,10 @@ class Stopper(ContainerVerb):
             await self._send(container, number)
             if container.state.paused:
                 await self._thaw(container)
-            if number != signal.SIGKILL and not await _within(ended, timeout_s):
+            if number != signal.SIGKILL and not await _ends_within(ended, timeout_s):
                 log.info(fields("container.stop_timed_out", id=identifier, timeout_s=timeout_s))
                 await self._send(container, int(signal.SIGKILL))
-            if not await _within(ended, KILL_TIMEOUT_S):
+            if not await _ends_within(ended, KILL_TIMEOUT_S):
                 raise Internal(
                     f"cannot stop container: {identifier}: "
                     "tried to kill container, but did not receive an exit event"
@@ -151,7 +154,7 @@ class Stopper(ContainerVerb):
             ended.cancel()
 
     async def _call_off(self, identifier: ContainerId) -> None:
-        """It waits for its next start: make that not happen."""
+        """Cancel the pending restart of a container that is between two runs."""
         self.restarts.call_off(identifier)
         await self.live.starts.settle(identifier)
         async with self.registry.lock(identifier):
@@ -160,40 +163,41 @@ class Stopper(ContainerVerb):
                 await self.registry.update(identifier, record.restart_given_up)
 
     async def _send(self, container: Container, number: int) -> None:
-        """The event tells of the attempt; a process that just ended is fine."""
+        """Send a signal and publish `kill`; ignore a process that has just ended."""
         try:
             await self.live.task(container.id).kill(number)
         except (Conflict, Unavailable):
             return
-        self._tell(container.id, "kill", signal=str(number))
+        self._publish(container.id, "kill", signal=str(number))
 
     async def _thaw(self, container: Container) -> None:
-        """Signals reach a frozen process only when it's thawed."""
+        """Unpause the container, since a frozen process gets no signals."""
         try:
             await self.live.task(container.id).resume()
         except (Conflict, Unavailable):
             return
         await self.registry.update_unsaved(container.id, partial(record.paused, value=False))
-        self._tell(container.id, "unpause")
+        self._publish(container.id, "unpause")
 
-    def _limit_s(self, container: Container, asked: int | None) -> float | None:
+    def _choose_timeout_s(self, container: Container, asked: int | None) -> float | None:
         """Return the seconds to wait for the container's end, None for ever."""
         choices = (asked, container.config.StopTimeout, self.timeout_s)
         timeout = next(choice for choice in choices if choice is not None)
         return None if timeout < 0 else float(timeout)
 
-    def _tell(self, identifier: ContainerId, action: str, **extra: str) -> None:
+    def _publish(self, identifier: ContainerId, action: str, **extra: str) -> None:
         self.publish(self.registry.find(identifier), action, **extra)
 
 
 def stop_signal(container: Container) -> int:
-    """An image may name a signal that there isn't: then it's the usual one."""
+    """Return the container's stop signal; SIGTERM if its image names an unknown one."""
     try:
         return parse_signal(container.config.StopSignal or "SIGTERM")
     except InvalidSignal:
         return int(signal.SIGTERM)
 
 
-async def _within(ended: asyncio.Future[Outcome], timeout_s: float | None) -> bool:
+async def _ends_within(ended: asyncio.Future[Outcome], timeout_s: float | None) -> bool:
+    """Wait for `ended`; return whether it came within the timeout."""
     done, _ = await asyncio.wait({ended}, timeout=timeout_s)
     return bool(done)

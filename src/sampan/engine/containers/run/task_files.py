@@ -1,4 +1,4 @@
-"""What the monitor of a container is told: its folders, runtime, streams and log. Pure."""
+"""Builds the instructions for a container's monitor: folders, runtime, streams and log. Pure."""
 
 import platform
 from collections.abc import Mapping
@@ -20,7 +20,7 @@ class TaskFiles:
         self._runtimes = runtimes
 
     def spec(self, container: Container) -> TaskSpec:
-        """The same for every run of the container, and for finding a run again."""
+        """Return the task spec of a container, which is the same for each of its runs."""
         config, host = container.config, container.host
         runtime = self._runtimes.get(host.Runtime)
         rows, columns = host.ConsoleSize or (0, 0)
@@ -40,7 +40,7 @@ class TaskFiles:
         )
 
     def orphan(self, identifier: ContainerId) -> TaskSpec:
-        """For clearing away what is left of a container that no record names."""
+        """Return a task spec for cleaning up after a container that has no record."""
         runtime = self._runtimes.get("")
         return TaskSpec(
             id=identifier,

@@ -28,8 +28,7 @@ STARTED_AT_ONCE = 64  # the network lets them through one by one in any case
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """`after` are names of others in the same request that are to be started before; `warnings`
-    what is to be said of the request anyway."""
+    """One container of a request; `after` names the others that must be started before it."""
 
     name: str
     request: CreateRequest
@@ -40,7 +39,7 @@ class Wanted:
 
 @dataclass(frozen=True, slots=True)
 class News:
-    """Of the container called `name`: it was made (`created`), failed, or else was started."""
+    """An event of the container `name`: it was made (`created`), failed, or else was started."""
 
     name: str
     created: Created | None = None
@@ -54,9 +53,10 @@ class Together:
     starter: Starter
 
     async def bring_up(self, wanted: Sequence[Wanted]) -> AsyncIterator[Sequence[News]]:
-        """What happens, as it happens. Raises what the planning of one raises, and NameTaken.
+        """Make and start the containers, yielding events as they happen.
 
-        Who stops listening ends it: what is underway is finished, or undone.
+        Raises NameTaken and the errors of planning. If the reader leaves, the steps underway are
+        finished or undone.
         """
         _check_order(wanted)
         images: FoundImages = {}
@@ -134,7 +134,7 @@ class _Run:
             starts.create_task(self._follow(one, new.id))
 
     def _fail(self, wanted: Wanted, error: Exception) -> None:
-        """Nothing is started any more: nobody needs to wait for it."""
+        """Report a failure and stop all further starts."""
         self._starts = False
         self._news.put_nowait(News(wanted.name, failure=error))
         for started in self._started.values():
@@ -157,7 +157,7 @@ class _Run:
 
 
 def _check_order(wanted: Sequence[Wanted]) -> None:
-    """Each comes after such as stand before it, so that nobody waits for ever."""
+    """Refuse repeated names, and containers that wait for one that isn't listed before them."""
     seen: set[str] = set()
     for one in wanted:
         if one.name in seen:

@@ -52,7 +52,10 @@ class Updater(ContainerVerb):
     facts: HostFacts
 
     async def update(self, text: str, request: UpdateRequest) -> Sequence[str]:
-        """Warnings. Raises NoSuchContainer, InvalidArgument and CannotUpdate."""
+        """Change a container's limits and restart policy; return warnings.
+
+        Raises NoSuchContainer, InvalidArgument and CannotUpdate.
+        """
         identifier = self.registry.get(text).id
         async with self.registry.lock_in_time(identifier):
             container = self.registry.get(identifier)
@@ -65,7 +68,7 @@ class Updater(ContainerVerb):
         return warnings
 
     async def _update_running(self, container: Container, host: HostSettings) -> Container:
-        note = self._note(container)
+        note = self._locate_note(container)
         note.write_bytes(msgspec.json.encode(host))
         try:
             await self._apply(container, container.host, host)
@@ -78,8 +81,8 @@ class Updater(ContainerVerb):
             note.unlink(missing_ok=True)
 
     async def undo_unfinished(self, container: Container) -> None:
-        """What a killed daemon told the kernel, and nobody else."""
-        note = self._note(container)
+        """Take back limits that a killed daemon gave the kernel but didn't commit."""
+        note = self._locate_note(container)
         try:
             tried = msgspec.json.decode(note.read_bytes(), type=HostSettings)
         except (FileNotFoundError, msgspec.DecodeError):  # torn: nothing was told yet
@@ -87,7 +90,7 @@ class Updater(ContainerVerb):
         await self._apply(container, tried, container.host)
         note.unlink(missing_ok=True)
 
-    def _note(self, container: Container) -> Path:
+    def _locate_note(self, container: Container) -> Path:
         return self.paths.task_dir(container.id) / "updating.json"
 
     def _change(
@@ -95,8 +98,8 @@ class Updater(ContainerVerb):
     ) -> tuple[HostSettings, Sequence[str]]:
         if container.state.removing or container.state.dead:
             raise CannotUpdate(container, 'container is marked for removal and cannot be "update"')
-        warnings = limits.check_resources(_memory_alone(request), self.facts)
-        warnings += [f"{name} can't be updated. Discarded." for name in _unchangeable(request)]
+        warnings = limits.check_resources(_drop_lone_swap(request), self.facts)
+        warnings += [f"{name} can't be updated. Discarded." for name in _list_unchangeable(request)]
         restart.check(request.RestartPolicy, auto_remove=False)
         request, _ = discard(request, self.facts.unsupported)
         host = merge(container, request)
@@ -116,8 +119,8 @@ class Updater(ContainerVerb):
 
 
 def merge(container: Container, request: UpdateRequest) -> HostSettings:
-    """The settings with what the request changes. Pure; raises CannotUpdate."""
-    for reason in _conflicts(container, request):
+    """Return the container's settings with the request's changes. Raises CannotUpdate."""
+    for reason in _list_conflicts(container, request):
         raise CannotUpdate(container, reason)
     changes: dict[str, Any] = {
         name: value for name in _FIELDS if (value := getattr(request, name)) not in _ABSENT
@@ -133,13 +136,13 @@ def merge(container: Container, request: UpdateRequest) -> HostSettings:
 _ABSENT: tuple[object, ...] = (None, 0, "", [])
 
 
-def _unchangeable(request: UpdateRequest) -> Iterator[str]:
+def _list_unchangeable(request: UpdateRequest) -> Iterator[str]:
     for name in Resources.__struct_fields__:
         if name not in _FIELDS and getattr(request, name) not in _ABSENT:
             yield name
 
 
-def _conflicts(container: Container, request: UpdateRequest) -> Iterator[str]:
+def _list_conflicts(container: Container, request: UpdateRequest) -> Iterator[str]:
     host = container.host
     if request.RestartPolicy.Name not in {"", "no"} and container.auto_remove:
         yield ("Restart policy cannot be updated because AutoRemove is enabled for the container")
@@ -157,16 +160,13 @@ def _conflicts(container: Container, request: UpdateRequest) -> Iterator[str]:
         )
 
 
-def _memory_alone(request: UpdateRequest) -> UpdateRequest:
-    """A swap limit may come without the memory limit that is set already."""
+def _drop_lone_swap(request: UpdateRequest) -> UpdateRequest:
+    """Drop a swap limit that comes without a memory limit, for checking the request alone."""
     return msgspec.structs.replace(request, MemorySwap=0) if not request.Memory else request
 
 
 def changed_limits(before: Resources, after: Resources) -> Limits:
-    """What the kernel has to be told: of a pair always both halves. Pure, but for devices' numbers.
-
-    A limit that isn't set any more is -1.
-    """
+    """Return the limits to write to the kernel: both halves of a pair, -1 for a lifted one."""
 
     def changed(*names: str) -> bool:
         return any(getattr(after, name) != getattr(before, name) for name in names)
@@ -194,8 +194,10 @@ def changed_limits(before: Resources, after: Resources) -> Limits:
 
 
 def _list_changed_devices(before: Resources, after: Resources) -> Iterator[DeviceLimit]:
-    """A device that isn't named any more keeps its limit until the next start, as with runc; an
-    empty list lifts them at once."""
+    """Yield the device limits that change; an empty list lifts all of its kind.
+
+    A device that is merely left out keeps its limit until the next start, as with runc.
+    """
     emptied = {
         name: getattr(before, name) for name in BLOCK_IO_FIELDS.values() if not getattr(after, name)
     }

@@ -18,8 +18,8 @@ class VolumeMounts(ContainerVerb):
     store: VolumeStore
 
     async def acquire(self, container: Container) -> None:
-        """Make every volume's data appear. Raises NotFound for a volume that is gone."""
-        points = list(_volumes(container))
+        """Mount the container's volumes and publish their events. Raises NotFound."""
+        points = list(_list_volumes(container))
         if not points:
             return
         await self.workers.run(self._acquire_all, container, points)
@@ -38,15 +38,15 @@ class VolumeMounts(ContainerVerb):
             )
 
     async def release(self, container: Container) -> None:
-        """The container has ended; idempotent but for the events."""
-        points = list(_volumes(container))
+        """Unmount the volumes that no other container uses, and publish their events."""
+        points = list(_list_volumes(container))
         if not points:
             return
         busy = {
             point.name
             for other in self.registry.list()
             if other.id != container.id and other.state.pid
-            for point in _volumes(other)
+            for point in _list_volumes(other)
         }
         await self.workers.run(self._release_all, container, points, busy)
         for point in points:
@@ -54,7 +54,6 @@ class VolumeMounts(ContainerVerb):
             self.events.publish("volume", "unmount", point.name, attributes)
 
     def _acquire_all(self, container: Container, points: list[MountPoint]) -> None:
-        """All or none."""
         with ExitStack() as undo:
             for point in points:
                 volume = self.store.get(point.name)
@@ -70,5 +69,5 @@ class VolumeMounts(ContainerVerb):
                 self.store.release(volume, container.id, is_used=point.name in busy)
 
 
-def _volumes(container: Container) -> Iterator[MountPoint]:
+def _list_volumes(container: Container) -> Iterator[MountPoint]:
     return (point for point in container.mounts if point.type == "volume")

@@ -38,7 +38,7 @@ class Ticket:
 
 class Waiter(ContainerVerb):
     def register(self, text: str, condition: str = "") -> Ticket:
-        """Raises NoSuchContainer or InvalidCondition; from here on no end is missed."""
+        """Begin a wait, which misses no end from now on. Raises InvalidCondition."""
         if condition not in {"", *CONDITIONS}:
             raise InvalidCondition(condition)
         container = self.registry.get(text)
@@ -47,13 +47,13 @@ class Waiter(ContainerVerb):
         if condition == NEXT_EXIT or container.state.running:
             return Ticket(self.live.wait_for_exit(container.id))
         if container.id in self.live.starts:
-            return Ticket(asyncio.ensure_future(self._after_start(container.id)))
+            return Ticket(asyncio.ensure_future(self._wait_through_start(container.id)))
         done: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         done.set_result(Outcome(container.state.exit_code))
         return Ticket(done)
 
-    async def _after_start(self, identifier: ContainerId) -> Outcome:
-        """The end of the run that is just beginning, or what its failure left."""
+    async def _wait_through_start(self, identifier: ContainerId) -> Outcome:
+        """Wait for a start underway; return the outcome of its run or of its failure."""
         container = await self.live.starts.wait_settled(self.registry, identifier)
         if container.state.running:
             return await self.live.wait_for_exit(identifier)

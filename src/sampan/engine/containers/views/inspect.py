@@ -42,8 +42,8 @@ class Inspector(ContainerVerb):
     async def inspect(self, text: str, *, size: bool = False) -> ContainerInspect:
         """Raises NoSuchContainer."""
         container = self.registry.get(text)
-        view = self._view(container)
-        stored = await self.workers.run(self._stored, container)
+        view = self._describe(container)
+        stored = await self.workers.run(self._read_stored, container)
         view = msgspec.structs.replace(view, **stored)
         if not size:
             return view
@@ -51,7 +51,7 @@ class Inspector(ContainerVerb):
         return msgspec.structs.replace(view, SizeRw=own, SizeRootFs=whole)
 
     def sizes(self, container: Container) -> tuple[int, int]:
-        """Bytes that the container wrote, and those with its image. Blocks."""
+        """Return the bytes of the container's writable layer, and with its image. Blocks."""
         try:
             own = self.rootfs.size_bytes(container.id)
         except NotFound:  # removed meanwhile
@@ -62,7 +62,7 @@ class Inspector(ContainerVerb):
             image = 0
         return own, own + image
 
-    def _view(self, container: Container) -> ContainerInspect:
+    def _describe(self, container: Container) -> ContainerInspect:
         path, *arguments = container.argv
         files_of = (find_network_owner(container, self.registry.find) or container).id
         log_driver = container.host.LogConfig.Type
@@ -88,14 +88,16 @@ class Inspector(ContainerVerb):
                 supported=self.apparmor_supported,
             ),
             ExecIDs=self.exec_ids(container.id) or None,
-            HostConfig=msgspec.structs.replace(container.host, Links=self._links(container)),
+            HostConfig=msgspec.structs.replace(
+                container.host, Links=self._describe_links(container)
+            ),
             GraphDriver=GraphDriverView(Data=None, Name=container.driver),
             Mounts=mount_views(container.mounts),
             Config=container.config,
             NetworkSettings=network_settings(container),
         )
 
-    def _links(self, container: Container) -> list[str] | None:
+    def _describe_links(self, container: Container) -> list[str] | None:
         found = []
         for link in container.links:
             target = self.registry.find(link.container_id)
@@ -103,14 +105,14 @@ class Inspector(ContainerVerb):
                 found.append(link_view(container, target, link.alias))
         return found or None
 
-    def _stored(self, container: Container) -> dict[str, Any]:
+    def _read_stored(self, container: Container) -> dict[str, Any]:
         """Return the members that need a look at the disk. Blocks."""
         return {
-            "GraphDriver": self._graph_driver(container),
+            "GraphDriver": self._describe_layers(container),
             "ImageManifestDescriptor": find_manifest(self.images, container.image_id),
         }
 
-    def _graph_driver(self, container: Container) -> GraphDriverView:
+    def _describe_layers(self, container: Container) -> GraphDriverView:
         snapshots = self.rootfs.snapshots
         try:
             upper = snapshots.upper(container.id)

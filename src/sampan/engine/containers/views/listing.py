@@ -47,15 +47,18 @@ class Lister:
     _manifests: dict[Digest, OciDescriptor | None] = field(default_factory=dict, init=False)
 
     async def list(self, filters: Filters, *, everything: bool = False) -> Summaries:
-        """See `rows`."""
+        """Return the summaries of the matching containers, newest first."""
         return [summary(row) for row in await self.rows(filters, everything=everything)]
 
     async def rows(
         self, filters: Filters, *, everything: bool = False, limit: int = 0, size: bool = False
     ) -> Rows:
-        """Newest first. Raises InvalidFilter, and NoSuchContainer for `before` and `since`."""
+        """Return the rows of the matching containers, newest first.
+
+        Raises InvalidFilter, and NoSuchContainer for `before` and `since`.
+        """
         filters.check_keys(FILTERS)
-        tests = await self._tests(filters)
+        tests = await self._compile_filters(filters)
         stopped = everything or limit > 0 or "status" in filters or "exited" in filters
         found: list[Container] = []
         for container in reversed(self.registry.list()):
@@ -63,9 +66,9 @@ class Lister:
                 break
             if (stopped or container.state.running) and all(test(container) for test in tests):
                 found.append(container)
-        sizes = await self.workers.run(self._all_sizes, found) if size else {}
-        images = await self.workers.run(self._image_names, found)
-        links = self._links()
+        sizes = await self.workers.run(self._measure_all, found) if size else {}
+        images = await self.workers.run(self._resolve_image_names, found)
+        links = self._collect_links()
         now_ns = gotime.now_ns()
         return [
             Row(
@@ -79,7 +82,7 @@ class Lister:
             for one, image in zip(found, images, strict=True)
         ]
 
-    def _image_names(self, containers: Sequence[Container]) -> Sequence[str]:
+    def _resolve_image_names(self, containers: Sequence[Container]) -> Sequence[str]:
         """Return the images' names, or ids where the name means another image now. Blocks."""
         self._manifests = {
             one: self._manifests.get(one) or find_manifest(self.images, one)
@@ -96,10 +99,10 @@ class Lister:
             for one in containers
         ]
 
-    def _all_sizes(self, containers: Iterable[Container]) -> dict[str, tuple[int, int]]:
+    def _measure_all(self, containers: Iterable[Container]) -> dict[str, tuple[int, int]]:
         return {one.id: self.sizes(one) for one in containers}
 
-    def _links(self) -> Links:
+    def _collect_links(self) -> Links:
         names: dict[str, list[str]] = {}
         for parent in self.registry.linking():
             for link in parent.links:
@@ -108,29 +111,31 @@ class Lister:
 
     # --- filters ----------------------------------------------------------------------------------
 
-    async def _tests(self, filters: Filters) -> Tests:
-        """One test for each filter key; values of a key are alternatives, labels must all hold."""
+    async def _compile_filters(self, filters: Filters) -> Tests:
+        """Return one test for each filter key; its values are alternatives, but all labels must
+        hold.
+        """
         made: Tests = []
         for key in filters.values:
             values = filters.get(key)
             if key == "label":
                 made.append(lambda one: filters.match_labels(one.labels))
             elif key == "ancestor":
-                made.append(await self._ancestor(values))
+                made.append(await self._match_ancestor(values))
             elif key in {"before", "since"}:
-                made.append(self._age(key, values))
+                made.append(self._match_age(key, values))
             elif key == "name":
-                made.append(self._name(values))
+                made.append(self._match_name(values))
             else:
                 made.append(_TESTS[key](key, values))
         return made
 
-    async def _ancestor(self, values: Iterable[str]) -> Test:
-        wanted = await self.workers.run(self._descendants, values)
+    async def _match_ancestor(self, values: Iterable[str]) -> Test:
+        wanted = await self.workers.run(self._find_descendants, values)
         return lambda one: one.image_id in wanted
 
-    def _descendants(self, values: Iterable[str]) -> set[Digest]:
-        """The images named and all built from them. Blocks."""
+    def _find_descendants(self, values: Iterable[str]) -> set[Digest]:
+        """Return the ids of the named images and of all that were built from them. Blocks."""
         found: set[Digest] = set()
         pending: list[Digest] = []
         for text in values:
@@ -145,7 +150,7 @@ class Lister:
                 pending += [child.id for child in self.images.children(identifier)]
         return found
 
-    def _age(self, key: str, values: Iterable[str]) -> Test:
+    def _match_age(self, key: str, values: Iterable[str]) -> Test:
         moments = []
         for text in values:
             other = self.registry.find(text)
@@ -156,33 +161,33 @@ class Lister:
             return lambda one: all(one.created_ns < moment for moment in moments)
         return lambda one: all(one.created_ns > moment for moment in moments)
 
-    def _name(self, values: Iterable[str]) -> Test:
-        links = self._links()
+    def _match_name(self, values: Iterable[str]) -> Test:
+        links = self._collect_links()
         return lambda one: any(
             _matches(values, name) or _matches(values, name[1:]) for name in links.of(one)
         )
 
 
-def _by_status(key: str, values: tuple[str, ...]) -> Test:
+def _match_status(key: str, values: tuple[str, ...]) -> Test:
     _check_values(key, values, STATES)
     return lambda one: one.state.status in values
 
 
-def _by_health(key: str, values: tuple[str, ...]) -> Test:
+def _match_health(key: str, values: tuple[str, ...]) -> Test:
     _check_values(key, values, HEALTHS)
     return lambda one: _health_word(one) in values
 
 
-def _by_exit_code(key: str, values: tuple[str, ...]) -> Test:
-    codes = {_number(key, value) for value in values}
+def _match_exit_code(key: str, values: tuple[str, ...]) -> Test:
+    codes = {_parse_number(key, value) for value in values}
     return lambda one: one.state.status == "exited" and one.state.exit_code in codes
 
 
-def _by_id(key: str, values: tuple[str, ...]) -> Test:
+def _match_id(key: str, values: tuple[str, ...]) -> Test:
     return lambda one: _matches(values, one.id)
 
 
-def _by_network(key: str, values: tuple[str, ...]) -> Test:
+def _match_network(key: str, values: tuple[str, ...]) -> Test:
     return lambda one: any(
         value == name or (value and attachment.network_id.startswith(value))
         for value in values
@@ -190,7 +195,7 @@ def _by_network(key: str, values: tuple[str, ...]) -> Test:
     )
 
 
-def _by_volume(key: str, values: tuple[str, ...]) -> Test:
+def _match_volume(key: str, values: tuple[str, ...]) -> Test:
     wanted = {value for value in values if value}
     return lambda one: any(
         wanted & {point.name, point.destination, point.source, point.asked_source}
@@ -198,40 +203,40 @@ def _by_volume(key: str, values: tuple[str, ...]) -> Test:
     )
 
 
-def _by_published(key: str, values: tuple[str, ...]) -> Test:
-    """The host's side: who has this port of the machine."""
-    wanted = _port_set(key, values)
+def _match_published(key: str, values: tuple[str, ...]) -> Test:
+    """Match containers by the host's side of a published port."""
+    wanted = _parse_ports(key, values)
     return lambda one: any((port.host_port, port.proto) in wanted for port in one.ports)
 
 
-def _by_exposed(key: str, values: tuple[str, ...]) -> Test:
-    wanted = _port_set(key, values)
+def _match_exposed(key: str, values: tuple[str, ...]) -> Test:
+    wanted = _parse_ports(key, values)
     return lambda one: any(port in wanted for port in ports.exposed(one.config, one.host))
 
 
-def _by_task(key: str, values: tuple[str, ...]) -> Test:
-    """A swarm's containers have this label from whoever makes them."""
+def _match_task(key: str, values: tuple[str, ...]) -> Test:
+    """Match the containers of a swarm's tasks, by their label."""
     _check_values(key, values, ("true", "false", "1", "0"))
     wanted = {value in {"true", "1"} for value in values}
     return lambda one: (TASK_LABEL in one.own_labels) in wanted
 
 
-def _by_isolation(key: str, values: tuple[str, ...]) -> Test:
-    """A word of Windows engines: ours are all of the default kind."""
+def _match_isolation(key: str, values: tuple[str, ...]) -> Test:
+    """Match all containers for `default` and `process`, and none for Windows' other kinds."""
     return lambda _: bool({"default", "process"} & set(values))
 
 
 _TESTS: dict[str, Callable[[str, tuple[str, ...]], Test]] = {
-    "status": _by_status,
-    "health": _by_health,
-    "exited": _by_exit_code,
-    "id": _by_id,
-    "network": _by_network,
-    "volume": _by_volume,
-    "publish": _by_published,
-    "expose": _by_exposed,
-    "is-task": _by_task,
-    "isolation": _by_isolation,
+    "status": _match_status,
+    "health": _match_health,
+    "exited": _match_exit_code,
+    "id": _match_id,
+    "network": _match_network,
+    "volume": _match_volume,
+    "publish": _match_published,
+    "expose": _match_exposed,
+    "is-task": _match_task,
+    "isolation": _match_isolation,
 }
 
 
@@ -245,14 +250,14 @@ def _health_word(container: Container) -> str:
     return container.state.health.status if container.state.health else HEALTH_NONE
 
 
-def _number(key: str, text: str) -> int:
+def _parse_number(key: str, text: str) -> int:
     try:
         return int(text)
     except ValueError as error:
         raise InvalidFilter(key, text) from error
 
 
-def _port_set(key: str, values: tuple[str, ...]) -> set[tuple[int, str]]:
+def _parse_ports(key: str, values: tuple[str, ...]) -> set[tuple[int, str]]:
     found: set[tuple[int, str]] = set()
     for value in values:
         try:
@@ -264,7 +269,7 @@ def _port_set(key: str, values: tuple[str, ...]) -> set[tuple[int, str]]:
 
 
 def _matches(patterns: Iterable[str], text: str) -> bool:
-    """Docker takes a value as a regular expression, or as itself."""
+    """Return whether a pattern equals the text or matches it as a regular expression."""
     for pattern in patterns:
         if pattern == text:
             return True

@@ -22,25 +22,27 @@ from sampan.wire.containers import EndpointSettings
 
 
 def status_text(state: State, now_ns: int) -> str:
-    """The words of `docker ps`: "Up 3 minutes (healthy)", "Exited (0) 2 hours ago"."""
+    """Return the status column of `ps`: "Up 3 minutes (healthy)", "Exited (0) 2 hours ago"."""
     match state.status:
         case "paused":
-            return f"Up {_since(state.started_ns, now_ns)} (Paused)"
+            return f"Up {_format_age(state.started_ns, now_ns)} (Paused)"
         case "restarting":
             why = state.error and f" ({state.error.partition(':')[0]})"
-            return f"Restarting ({state.exit_code}) {_since(state.finished_ns, now_ns)} ago{why}"
+            return (
+                f"Restarting ({state.exit_code}) {_format_age(state.finished_ns, now_ns)} ago{why}"
+            )
         case "running":
-            return f"Up {_since(state.started_ns, now_ns)}{_health_text(state.health)}"
+            return f"Up {_format_age(state.started_ns, now_ns)}{_health_text(state.health)}"
         case "removing":
             return "Removal In Progress"
         case "dead":
             return "Dead"
         case "created":
             return "Created"
-    return f"Exited ({state.exit_code}) {_since(state.finished_ns, now_ns)} ago"
+    return f"Exited ({state.exit_code}) {_format_age(state.finished_ns, now_ns)} ago"
 
 
-def _since(moment_ns: int, now_ns: int) -> str:
+def _format_age(moment_ns: int, now_ns: int) -> str:
     return human_duration((now_ns - moment_ns) / gotime.NANOS)
 
 
@@ -87,7 +89,7 @@ def mount_views(points: Iterable[MountPoint]) -> list[MountView]:
 
 
 def endpoint_view(attachment: Attachment) -> EndpointSettings:
-    """What was asked, with what the container has while it runs."""
+    """Return a network's requested settings, with the endpoint's addresses while it runs."""
     asked, endpoint = attachment.asked, attachment.endpoint
     changes: dict[str, object] = {"NetworkID": attachment.network_id}
     if endpoint is not None:
@@ -110,6 +112,6 @@ def network_views(container: Container) -> dict[str, EndpointSettings]:
 
 
 def command_text(argv: Iterable[str]) -> str:
-    """As `ps` shows it: arguments with blanks in single quotes, whatever else is in them."""
+    """Join a command as `ps` shows it: arguments with blanks go in single quotes."""
     first, *rest = argv
     return " ".join([first, *(f"'{word}'" if " " in word else word for word in rest)])

@@ -18,7 +18,7 @@ from sampan.wire.images import OciDescriptor
 
 
 class Row(NamedTuple):
-    """All that a row shows. Equal ones look the same, so who shows them again may keep how."""
+    """The input of one row; equal rows look the same, so their rendering can be cached."""
 
     container: Container
     image: str
@@ -35,6 +35,7 @@ class Links:
     names: dict[str, list[str]]
 
     def of(self, container: Container) -> list[str]:
+        """Return the container's own name and those that links give it, sorted."""
         return sorted([f"/{container.name}", *self.names.get(container.id, [])])
 
 
@@ -48,7 +49,7 @@ def summary(row: Row) -> ContainerSummary:
         ImageManifestDescriptor=row.manifest,
         Command=views.command_text(container.argv),
         Created=container.created_ns // gotime.NANOS,
-        Ports=_ports(container),
+        Ports=_list_ports(container),
         SizeRw=row.sizes[0],
         SizeRootFs=row.sizes[1],
         Labels=dict(container.labels),
@@ -59,18 +60,18 @@ def summary(row: Row) -> ContainerSummary:
         ),
         NetworkSettings=SummaryNetworks(Networks=views.network_views(container)),
         Mounts=views.mount_views(container.mounts),
-        Health=_health(container),
+        Health=_summarise_health(container),
     )
 
 
-def _health(container: Container) -> HealthSummary:
+def _summarise_health(container: Container) -> HealthSummary:
     found = views.health_view(container.state.health) if container.state.running else None
     if found is None:
         return HealthSummary()
     return HealthSummary(Status=found.Status, FailingStreak=found.FailingStreak)
 
 
-def _ports(container: Container) -> list[Port]:
+def _list_ports(container: Container) -> list[Port]:
     if not container.sandbox:
         return []
     published = {(port.container_port, port.proto) for port in container.ports}

@@ -49,7 +49,7 @@ class Stats(ContainerVerb):
     def stream(
         self, text: str, *, follow: bool, one_shot: bool = False
     ) -> AsyncIterator[ContainerStats]:
-        """One object (after a second of measuring, unless `one_shot`) or one a second.
+        """Return one sample (after a second, unless `one_shot`), or with `follow` one a second.
 
         Raises NoSuchContainer at once.
         """
@@ -89,19 +89,19 @@ class Stats(ContainerVerb):
             preread="",
             pids_stats=PidsStats(current=used.pids, limit=used.pids_limit),
             blkio_stats=BlkioStats(
-                io_service_bytes_recursive=_io(used.io_bytes),
-                io_serviced_recursive=_io(used.io_operations),
+                io_service_bytes_recursive=_describe_io(used.io_bytes),
+                io_serviced_recursive=_describe_io(used.io_operations),
             ),
             memory_stats=MemoryStats(
                 usage=used.memory.usage_bytes,
                 max_usage=used.memory.max_usage_bytes,
                 stats=used.memory.details,
                 failcnt=used.memory.failures,
-                limit=_memory_limit_bytes(used.memory.limit_bytes),
+                limit=_cap_memory_bytes(used.memory.limit_bytes),
             ),
             networks=networks,
         )
-        return _Sample(now, _cpu(used), rest)
+        return _Sample(now, _describe_cpu(used), rest)
 
 
 def _join(container: Container, before: _Sample | None, sample: _Sample) -> ContainerStats:
@@ -116,7 +116,7 @@ def _join(container: Container, before: _Sample | None, sample: _Sample) -> Cont
     )
 
 
-def _cpu(used: GroupStats) -> CpuStats:
+def _describe_cpu(used: GroupStats) -> CpuStats:
     return CpuStats(
         cpu_usage=CpuUsage(
             total_usage=used.cpu.total_ns,
@@ -124,7 +124,7 @@ def _cpu(used: GroupStats) -> CpuStats:
             usage_in_kernelmode=used.cpu.kernel_ns,
             usage_in_usermode=used.cpu.user_ns,
         ),
-        system_cpu_usage=_machine_cpu_ns(),
+        system_cpu_usage=_read_machine_cpu_ns(),
         online_cpus=os.cpu_count() or 1,
         throttling_data=ThrottlingData(
             periods=used.cpu.periods,
@@ -134,31 +134,28 @@ def _cpu(used: GroupStats) -> CpuStats:
     )
 
 
-def _io(entries: tuple[IoEntry, ...]) -> list[BlkioEntry] | None:
+def _describe_io(entries: tuple[IoEntry, ...]) -> list[BlkioEntry] | None:
     return [
         BlkioEntry(major=one.major, minor=one.minor, op=one.operation, value=one.value)
         for one in entries
     ] or None
 
 
-def _machine_cpu_ns() -> int:
-    """The first seven columns of the `cpu` row of /proc/stat (proc(5)), as Docker adds them."""
+def _read_machine_cpu_ns() -> int:
+    """Add the first seven columns of the `cpu` row of /proc/stat, as Docker does."""
     with Path("/proc/stat").open() as lines:
         ticks = sum(map(int, lines.readline().split()[1:8]))
     return ticks * gotime.NANOS // os.sysconf("SC_CLK_TCK")
 
 
-def _memory_limit_bytes(limit: int) -> int:
-    """0 is none; more than there is can't be used."""
+def _cap_memory_bytes(limit: int) -> int:
+    """Cap a memory limit (0: none) at the machine's memory."""
     total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     return min(limit or total, total)
 
 
 def interface_counters(pid: int) -> dict[str, NetworkStats]:
-    """Counters by interface of the process's network namespace, without loopback (proc(5)).
-
-    None of the host's: its traffic isn't the container's.
-    """
+    """Read the counters of the process's interfaces but loopback; none in the host's network."""
     found: dict[str, NetworkStats] = {}
     if os.readlink(f"/proc/{pid}/ns/net") == os.readlink("/proc/self/ns/net"):  # noqa: PTH115 - magic links
         return found

@@ -52,7 +52,7 @@ def _ps(*words: str) -> subprocess.CompletedProcess[str]:
 
 
 def select_rows(output: str, pids: Collection[int]) -> ProcessTable:
-    """The rows whose PID column is one of `pids`; the last column keeps its blanks."""
+    """Parse the output of `ps`, keeping the rows of `pids`; the last column keeps its blanks."""
     lines = output.splitlines()
     titles = tuple(lines[0].split()) if lines else ()
     if "PID" not in titles:
@@ -68,12 +68,10 @@ def select_rows(output: str, pids: Collection[int]) -> ProcessTable:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class Top(ContainerVerb):
-    """The use case: whose processes, and the event."""
-
     layout: CgroupLayout
 
     async def top(self, text: str, arguments: str) -> ProcessTable:
-        """Raises NoSuchContainer, Conflict (not running) and InvalidArgument (bad arguments)."""
+        """List a container's processes with the host's `ps`. Raises Conflict, InvalidArgument."""
         container = await self.live.starts.wait_settled(self.registry, text)
         if not container.state.pid:
             raise Conflict(f"Container {container.id} is not running")
