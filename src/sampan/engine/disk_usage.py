@@ -50,20 +50,20 @@ class DiskUsages:
     _layers: dict[str, int] = field(default_factory=dict, init=False)
 
     async def usage(self, kinds: frozenset[str]) -> DiskUsage:
-        """Lists of kinds that weren't asked for stay None."""
+        """Measure the requested kinds of objects; the lists of other kinds stay None."""
         images = containers = volumes = cache = None
         size_bytes = 0
         if "image" in kinds:
-            size_bytes = await self.workers.run(self._all_images)
+            size_bytes = await self.workers.run(self._measure_images)
             shown = await self.listing.list(containers=True)
-            images = await self.workers.run(self._image_rows, shown)
+            images = await self.workers.run(self._fill_image_rows, shown)
         if "container" in kinds:
             found = await self.containers.list(Filters(), everything=True)
-            containers = await self.workers.run(self._container_rows, found)
+            containers = await self.workers.run(self._fill_container_rows, found)
         if "volume" in kinds:
             volumes = list(await self.volumes.usage())
         if "build-cache" in kinds:
-            cache = await self._cache_rows()
+            cache = await self._list_cache_rows()
         return DiskUsage(
             LayersSize=size_bytes,
             Images=images,
@@ -74,35 +74,37 @@ class DiskUsages:
 
     # --- images: blocks -------------------------------------------------------------------------
 
-    def _all_images(self) -> int:
-        """Of all layers and blobs, of those too that no image names (yet, or any more)."""
+    def _measure_images(self) -> int:
+        """Return the disk space of all layers and blobs, also of those that no image names."""
         committed = [found.key for found in self.snapshots.walk() if found.committed]
         self._layers = {key: self._layers[key] for key in committed if key in self._layers}
-        return sum(map(self._layer, committed)) + sum(map(self._blob, self.content.list()))
+        return sum(map(self._measure_layer, committed)) + sum(
+            map(self._measure_blob, self.content.list())
+        )
 
-    def _layer(self, chain: str) -> int:
+    def _measure_layer(self, chain: str) -> int:
         if chain not in self._layers:
             with suppress(NotFound):
                 self._layers[chain] = allocated_bytes(self.snapshots.upper(chain).parent)
         return self._layers.get(chain, 0)
 
-    def _blob(self, digest: Digest) -> int:
+    def _measure_blob(self, digest: Digest) -> int:
         return allocated_bytes(self.content.path(digest))
 
-    def _parts(self, image: Image) -> Parts:
-        """The layers and blobs of an image (one digest may be both), with their sizes."""
+    def _measure_parts(self, image: Image) -> Parts:
+        """Return the sizes of an image's layers and blobs (one digest may be both)."""
         blobs = {image.id, *(layer.digest for layer in image.layers)}
         if image.manifest is not None:
             blobs.add(image.manifest.digest)
-        layers = {("layer", chain): self._layer(chain) for chain in chains_of(image.spec)}
-        return layers | {("blob", digest): self._blob(digest) for digest in blobs}
+        layers = {("layer", chain): self._measure_layer(chain) for chain in chains_of(image.spec)}
+        return layers | {("blob", digest): self._measure_blob(digest) for digest in blobs}
 
-    def _image_rows(self, shown: Iterable[ImageSummary]) -> list[ImageSummary]:
-        """Shared is what another image that is shown has as well."""
+    def _fill_image_rows(self, shown: Iterable[ImageSummary]) -> list[ImageSummary]:
+        """Fill in each image's disk space, and the part that it shares with other shown images."""
         found: list[tuple[ImageSummary, Parts]] = []
         for row in shown:
             with suppress(NotFound):  # removed meanwhile
-                found.append((row, self._parts(self.images.get(Digest(row.Id)))))
+                found.append((row, self._measure_parts(self.images.get(Digest(row.Id)))))
         users = Counter(part for _, parts in found for part in parts)
         return [
             msgspec.structs.replace(
@@ -115,24 +117,24 @@ class DiskUsages:
 
     # --- containers, build cache: block ---------------------------------------------------------
 
-    def _container_rows(self, found: Iterable[ContainerSummary]) -> list[ContainerSummary]:
+    def _fill_container_rows(self, found: Iterable[ContainerSummary]) -> list[ContainerSummary]:
         rows = []
         for row in found:
             with suppress(NotFound):  # removed meanwhile
                 own = allocated_bytes(self.snapshots.upper(row.Id), below_only=True)
-                below = self._below(row.Id)
+                below = self._measure_lowers(row.Id)
                 rows.append(msgspec.structs.replace(row, SizeRw=own, SizeRootFs=own + below))
         return rows
 
-    def _below(self, key: str) -> int:
+    def _measure_lowers(self, key: str) -> int:
         total = 0
         following = self.snapshots.parent(key)
         while following is not None:
-            total += self._layer(following)
+            total += self._measure_layer(following)
             following = self.snapshots.parent(following)
         return total
 
-    async def _cache_rows(self) -> list[BuildCacheRecord]:
+    async def _list_cache_rows(self) -> list[BuildCacheRecord]:
         return [
             BuildCacheRecord(
                 ID=record.id,

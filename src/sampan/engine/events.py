@@ -45,7 +45,7 @@ class EventLog:
         scope: str = "local",
         time_ns: int = 0,
     ) -> None:
-        """`time_ns` 0: now."""
+        """Record an event and pass it to all readers; `time_ns` 0 means now."""
         moment = time_ns or gotime.now_ns()
         event = Event(kind, action, actor_id, dict(attributes or {}), scope, moment)
         self._history.append(event)

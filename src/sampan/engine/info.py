@@ -1,7 +1,6 @@
-"""What the engine tells about itself and its host: the data of /info and /version.
+"""The engine's facts about itself and its host: the data of /info and /version.
 
-Facts of the host and of the instance are gathered once, at start; counts are asked for at each
-call. Nothing here changes anything.
+They are gathered once, at start; counts are asked for at each call.
 """
 
 import os
@@ -53,7 +52,7 @@ class HostFacts:
 
 @dataclass(frozen=True, slots=True)
 class Tally:
-    """How many objects there are now."""
+    """The numbers of containers and images."""
 
     running: int = 0
     paused: int = 0
@@ -98,7 +97,7 @@ class EngineFacts:
 
 def host_facts() -> HostFacts:
     uname = platform.uname()
-    release = _os_release()
+    release = _read_os_release()
     page = os.sysconf("SC_PAGE_SIZE")
     return HostFacts(
         kernel=uname.release,
@@ -110,7 +109,7 @@ def host_facts() -> HostFacts:
     )
 
 
-def _os_release() -> dict[str, str]:
+def _read_os_release() -> dict[str, str]:
     try:
         return platform.freedesktop_os_release()
     except OSError:
@@ -118,7 +117,7 @@ def _os_release() -> dict[str, str]:
 
 
 def backing_filesystem(mountinfo: str, path: Path) -> str:
-    """The type of the filesystem that holds `path`, in dockerd's names."""
+    """Return the type of the file system that holds `path`, in dockerd's names."""
     best, found, text = "", "unknown", f"{path}/"
     for line in mountinfo.splitlines():
         left, _, right = line.partition(" - ")
@@ -140,11 +139,11 @@ class SystemInfo:
     swarm: Callable[[], SwarmStanding] = SwarmStanding
 
     def reload(self, facts: EngineFacts) -> None:
-        """Take over what a reload of the configuration changed."""
+        """Take over the facts that a reload of the configuration changed."""
         self.facts = facts
 
     def standing(self) -> SwarmStanding:
-        """This node's part in a swarm."""
+        """Return this node's state and role in a swarm."""
         return self.swarm()
 
     def version(self) -> Version:
@@ -200,7 +199,7 @@ class SystemInfo:
                 Log=list(facts.log_drivers),
             ),
             OomKillDisable=facts.cgroup_version == "1",
-            IPv4Forwarding=_forwarding(),
+            IPv4Forwarding=_is_forwarding(),
             Debug=facts.debug,
             NFd=len(os.listdir("/proc/self/fd")),  # noqa: PTH208 - names only
             NGoroutines=len(sys._current_frames()),  # noqa: SLF001 - the documented way to count
@@ -261,7 +260,7 @@ def _security_options(facts: EngineFacts) -> list[str]:
     return [*apparmor, *facts.security_options, "name=cgroupns"]
 
 
-def _forwarding() -> bool:
+def _is_forwarding() -> bool:
     try:
         return Path("/proc/sys/net/ipv4/ip_forward").read_text().strip() == "1"
     except OSError:

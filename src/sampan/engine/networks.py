@@ -56,12 +56,12 @@ class Networks:
     events: EventLog
 
     async def create(self, request: NetworkCreate) -> NetworkCreated:
-        """Raises Conflict for a name in use, InvalidArgument for what can't be."""
+        """Create a network. Raises Conflict for a name in use, InvalidArgument."""
         if not request.Name.strip():
             raise InvalidArgument("network name can not be empty")
         check_length("network name", request.Name)
         defaults = self.service.default_options(_driver(request))
-        network = await self.service.create(_spec(request, defaults))
+        network = await self.service.create(_make_spec(request, defaults))
         self._publish("create", network)
         warnings = await self.service.list_warnings(network)
         return NetworkCreated(Id=network.id, Warning="; ".join(warnings))
@@ -88,11 +88,11 @@ class Networks:
         return [view(network, {}) for network in networks if _matches(network, filters)]
 
     async def _is_dangling(self, network: Network) -> bool:
-        """No running container is in it: those that are stopped don't count, as with dockerd."""
+        """Return whether a user-defined network has no running container."""
         return not network.predefined and not await self.service.containers_on(network.id)
 
     async def remove(self, text: str) -> None:
-        """Raises Denied for predefined networks and for networks with endpoints."""
+        """Remove a network. Raises Denied if it is predefined or has endpoints."""
         network = await self.service.get(text)
         await self.service.remove(network.id)
         if not network.config_only:
@@ -141,7 +141,7 @@ class Networks:
 
 
 def view(network: Network, containers: dict[str, NetworkContainer]) -> NetworkView:
-    """IPv4 subnets go first, as with dockerd: scripts read the first one."""
+    """Describe a network for the API, IPv4 subnets first: scripts read the first one."""
     configs = [
         IPAMConfig(
             Subnet=pool.subnet,
@@ -189,14 +189,14 @@ def _driver(request: NetworkCreate) -> str:
     return request.Driver or BRIDGE
 
 
-def _spec(request: NetworkCreate, defaults: Mapping[str, str]) -> NetworkSpec:
+def _make_spec(request: NetworkCreate, defaults: Mapping[str, str]) -> NetworkSpec:
     if request.Scope not in {"", "local"}:  # "swarm" is the swarm's, where there is one
         raise Denied(f'cannot create a network of scope "{request.Scope}" on a single node')
     ipam = request.IPAM or IPAMView()
     config_from = request.ConfigFrom.Network if request.ConfigFrom else ""
     options = {**({} if config_from else defaults), **(request.Options or {})}
-    ipv4 = _enabled(options, OPTION_ENABLE_IPV4, request.EnableIPv4)
-    ipv6 = _enabled(options, OPTION_ENABLE_IPV6, request.EnableIPv6)
+    ipv4 = _resolve_switch(options, OPTION_ENABLE_IPV4, request.EnableIPv4)
+    ipv6 = _resolve_switch(options, OPTION_ENABLE_IPV6, request.EnableIPv6)
     return NetworkSpec(
         name=request.Name.strip(),
         driver=_driver(request),
@@ -223,8 +223,8 @@ def _spec(request: NetworkCreate, defaults: Mapping[str, str]) -> NetworkSpec:
     )
 
 
-def _enabled(options: dict[str, str], option: str, asked: bool | None) -> bool | None:
-    """Said by a field or by a driver option; the field counts, and the option goes then."""
+def _resolve_switch(options: dict[str, str], option: str, asked: bool | None) -> bool | None:
+    """Return the request's field `asked` if it is set, dropping `option`; else the option."""
     if asked is not None:
         options.pop(option, None)
         return asked

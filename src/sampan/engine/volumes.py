@@ -33,10 +33,10 @@ class VolumeInUse(Conflict):
 
 
 class VolumeUsers(Protocol):
-    """Which containers name a volume; asked on the event loop."""
+    """Knows which containers mount a volume; asked on the event loop."""
 
     def volumes_in_use(self) -> Mapping[str, list[str]]:
-        """Volume name -> ids of the containers that mount it, whatever their state."""
+        """Map each volume's name to the containers that mount it, running or not."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -52,7 +52,7 @@ class Volumes:
 
     @contextmanager
     def held(self, name: str) -> Iterator[None]:
-        """For a container that isn't among the users yet: no removal takes the volume away."""
+        """Keep a volume from being removed, for a container that is still being made."""
         self._held[name] += 1
         try:
             yield
@@ -79,9 +79,9 @@ class Volumes:
         labels: Mapping[str, str] | None = None,
         owner: str = "",
     ) -> Volume:
-        """The volume of that name, made if need be (event `create`); anonymous for None.
+        """Return the named volume, created if need be; without a name a new anonymous one.
 
-        An anonymous one goes with the container `owner`, even if that never comes to be.
+        An anonymous volume is removed with the container `owner`, even if that is never committed.
         """
         async with self._locks.hold(name) if name else nullcontext():  # no removal is underway
             volume, new = await self.workers.run(
@@ -108,7 +108,7 @@ class Volumes:
         )
 
     async def usage(self) -> Sequence[VolumeView]:
-        """All volumes with their size and number of users, for `system df`."""
+        """Return all volumes with their size and number of users, for `system df`."""
         used = self.users.volumes_in_use()
         found = []
         for volume in await self.workers.run(self.store.list):
@@ -122,7 +122,7 @@ class Volumes:
         return found
 
     async def remove(self, name: str, *, force: bool = False) -> None:
-        """Raises NoSuchVolume (unless `force`) and VolumeInUse."""
+        """Delete a volume and its data. Raises NoSuchVolume (unless `force`) and VolumeInUse."""
         async with self._locks.hold(name):
             volume = await self.workers.run(self.store.find, name)
             if volume is None:
@@ -136,7 +136,7 @@ class Volumes:
         self.events.publish("volume", "destroy", name, {"driver": volume.driver})
 
     async def disown(self, names: Sequence[str]) -> None:
-        """Anonymous volumes that outlive the container they were made for."""
+        """Let anonymous volumes outlive the container that they were made for."""
         if names:
             await self.workers.run(self.store.disown, names)
 

@@ -45,7 +45,7 @@ def parse_digest(text: str) -> Digest:
 
 
 def encoded(digest: str) -> str:
-    """The hexadecimal part."""
+    """Return the hexadecimal part of a digest."""
     return digest.removeprefix(PREFIX)
 
 
@@ -54,7 +54,7 @@ def sha256_of(data: bytes) -> Digest:
 
 
 def chain_ids(diff_ids: Iterable[Digest]) -> list[ChainId]:
-    """The chain id of each layer, base first: the first is the diff id itself."""
+    """Return the chain id of each layer, base first: the first is the diff id itself."""
     found: list[ChainId] = []
     for diff_id in diff_ids:
         if found:

@@ -107,17 +107,17 @@ class ImageSpec(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def is_parent(parent: ImageSpec, child: ImageSpec) -> bool:
-    """Whether one instruction made the child of the parent, by their histories."""
+    """Return whether the child's history is the parent's plus one instruction."""
     return len(child.history) == len(parent.history) + 1 and (child.history[:-1] == parent.history)
 
 
 def encode(spec: ImageSpec) -> bytes:
-    """The bytes whose digest is the image id; equal specs have equal bytes."""
+    """Encode a config; equal specs give equal bytes, and so the same image id."""
     return msgspec.json.encode(spec, order="deterministic")
 
 
 def decode(data: bytes) -> ImageSpec:
-    """Raises InvalidImageConfig."""
+    """Parse a config, tolerating nulls and old forms. Raises InvalidImageConfig."""
     try:
         document = msgspec.json.decode(data)
     except (msgspec.DecodeError, RecursionError) as error:

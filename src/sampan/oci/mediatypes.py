@@ -31,7 +31,7 @@ ACCEPTED = (DOCKER_MANIFEST, DOCKER_INDEX, OCI_INDEX, OCI_MANIFEST)
 
 
 def is_layer(media_type: str) -> bool:
-    """Whether the blob is a file system layer (and not, say, an attestation)."""
+    """Return whether a media type is that of a file system layer."""
     return media_type.startswith(
         (
             "application/vnd.oci.image.layer.",

@@ -50,13 +50,13 @@ _COMPONENT = re.compile(r"[a-z0-9_.-]+")
 _ARM_VARIANTS = ("v8", "v7", "v6", "v5")
 
 
-class Index(Protocol):
+class _HasManifests(Protocol):
     @property
     def manifests(self) -> Sequence[Descriptor]: ...
 
 
 class PlatformMismatch(NotFound):
-    """Tools look for these words, and pull then."""
+    """The image is for another platform; tools look for these words and then pull."""
 
     def __init__(self, name: str, *, wanted: Platform, actual: Platform) -> None:
         super().__init__(
@@ -77,7 +77,7 @@ def host_platform() -> Platform:
 
 
 def normalise(platform: Platform) -> Platform:
-    """The one spelling of equal platforms: x86_64 is amd64, arm64/v8 is arm64, arm is arm/v7."""
+    """Return a platform's normal form: x86_64 is amd64, arm64/v8 is arm64, arm is arm/v7."""
     architecture, implied = _ARCHITECTURES.get(
         platform.architecture.lower(), (platform.architecture.lower(), "")
     )
@@ -97,7 +97,7 @@ def normalise(platform: Platform) -> Platform:
 
 
 def parse_platform(text: str) -> Platform:
-    """`os`, `architecture`, `os/architecture` or `os/architecture/variant`."""
+    """Parse `os`, `architecture`, `os/architecture` or `os/architecture/variant`."""
     parts = text.lower().split("/")
     if not all(_COMPONENT.fullmatch(part) for part in parts) or len(parts) > 3:
         raise InvalidArgument(f'"{text}": cannot parse platform specifier: invalid argument')
@@ -117,15 +117,15 @@ def _parse_single(word: str) -> Platform:
     raise InvalidArgument(f'"{word}": unknown operating system or architecture: invalid argument')
 
 
-def select(index: Index, platform: Platform) -> Descriptor:
-    """The entry that fits best; one that doesn't say its platform if there is no other.
+def select(index: _HasManifests, platform: Platform) -> Descriptor:
+    """Return the index entry that fits a platform best, else one without a platform.
 
     Raises NoMatch. Attestations (platform unknown/unknown) never fit.
     """
-    entries = [(_offered(entry), entry) for entry in index.manifests]
-    for wanted in _acceptable(normalise(platform)):
+    entries = [(_read_platform(entry), entry) for entry in index.manifests]
+    for wanted in _list_compatible(normalise(platform)):
         for offered, entry in entries:
-            if offered is not None and _equal(offered, wanted):
+            if offered is not None and _is_equal(offered, wanted):
                 return entry
     for offered, entry in entries:  # in the index of a build cache they are layers
         if offered is None and entry.mediaType in MANIFESTS | INDEXES:
@@ -134,31 +134,31 @@ def select(index: Index, platform: Platform) -> Descriptor:
 
 
 def serves(offered: Platform, wanted: Platform) -> bool:
-    """Whether an image for `offered` will do where `wanted` was asked for."""
+    """Return whether an image for `offered` will do where `wanted` was requested."""
     image, asked = normalise(offered), normalise(wanted)
     if not offered.variant and (image.os, image.architecture) == (asked.os, asked.architecture):
         return True  # configs often lack the variant
-    return any(_equal(image, one) for one in _acceptable(asked))
+    return any(_is_equal(image, one) for one in _list_compatible(asked))
 
 
 def best(offered: Sequence[Platform], wanted: Platform) -> int | None:
-    """The place of the one that fits best; None if none of them serves."""
+    """Return the index of the offered platform that fits best; None if none does."""
     known = [normalise(platform) for platform in offered]
-    for acceptable in _acceptable(normalise(wanted)):
+    for acceptable in _list_compatible(normalise(wanted)):
         for place, platform in enumerate(known):
-            if _equal(platform, acceptable):
+            if _is_equal(platform, acceptable):
                 return place
     return next((place for place, one in enumerate(offered) if serves(one, wanted)), None)
 
 
-def _offered(entry: Descriptor) -> Platform | None:
-    """None for an entry that says nothing, or only empty words."""
+def _read_platform(entry: Descriptor) -> Platform | None:
+    """Return an entry's normalised platform; None if it names none."""
     if entry.platform is None or not (entry.platform.os or entry.platform.architecture):
         return None
     return normalise(entry.platform)
 
 
-def _equal(left: Platform, right: Platform) -> bool:
+def _is_equal(left: Platform, right: Platform) -> bool:
     return (left.os, left.architecture, left.variant) == (
         right.os,
         right.architecture,
@@ -166,8 +166,8 @@ def _equal(left: Platform, right: Platform) -> bool:
     )
 
 
-def _acceptable(platform: Platform) -> Iterator[Platform]:
-    """What a machine of this platform runs, best first, as containerd has it."""
+def _list_compatible(platform: Platform) -> Iterator[Platform]:
+    """Yield the platforms that a machine of this one runs, best first, as containerd does."""
     yield platform
     variants: Sequence[str] = ()
     if platform.architecture == "arm" and platform.variant in _ARM_VARIANTS:

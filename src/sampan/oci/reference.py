@@ -71,7 +71,7 @@ class Reference:
 
     @property
     def familiar_name(self) -> str:
-        """As users write it: busybox."""
+        """The name as users write it: busybox."""
         if self.domain != DEFAULT_DOMAIN:
             return self.name
         short = self.path.removeprefix(OFFICIAL)
@@ -80,7 +80,7 @@ class Reference:
 
     @property
     def familiar(self) -> str:
-        """As users write it, with what tag and digest it has: busybox:latest."""
+        """The name as users write it, with its tag and digest: busybox:latest."""
         return self.familiar_name + self._suffix()
 
     def __str__(self) -> str:
@@ -110,7 +110,7 @@ class Reference:
 
 
 def parse_reference(text: str) -> Reference:
-    """Normalise what a user wrote. Raises InvalidReference and its kin."""
+    """Parse and normalise an image's name. Raises InvalidArgument."""
     if _IDENTIFIER.fullmatch(text):
         raise IdentifierAsName(text)
     domain, rest = _split_domain(text)

@@ -46,7 +46,7 @@ class Challenge:
 
 
 def parse_challenges(values: Iterable[str]) -> tuple[Challenge, ...]:
-    """The challenges of all `WWW-Authenticate` headers; what can't be read is left out."""
+    """Parse the challenges of `WWW-Authenticate` headers, leaving out unreadable parts."""
     found: list[Challenge] = []
     for value in values:
         position = 0
@@ -102,10 +102,10 @@ class Authorizer:
         request: tuple[str, str],
         fresh: bool = False,
     ) -> str | None:
-        """The header's value for `request` (method, url: for messages); None: none is wanted.
+        """Return the Authorization value that answers the challenges; None if none is needed.
 
-        `fresh` passes over a token that the registry has just refused. Raises ErrorAnswer,
-        Unreachable, NoBasicCredentials.
+        `request` (method, URL) is for messages. `fresh` passes over a token that was just refused.
+        Raises ErrorAnswer, Unreachable, NoBasicCredentials.
         """
         offered = {challenge.scheme: challenge for challenge in reversed(challenges)}
         if not offered:
@@ -113,7 +113,7 @@ class Authorizer:
         if credentials.registry_token:
             return f"Bearer {credentials.registry_token}"
         if "bearer" in offered:
-            token = await self._cached(offered["bearer"], scopes, credentials, fresh=fresh)
+            token = await self._ensure_token(offered["bearer"], scopes, credentials, fresh=fresh)
             return f"Bearer {token.value}"
         if "basic" in offered and not credentials.username:
             raise NoBasicCredentials(method=request[0], url=request[1])
@@ -128,21 +128,21 @@ class Authorizer:
         offline: bool = False,
         client_id: str = CLIENT_ID,
     ) -> Token:
-        """One exchange with the token server; not from and not into the cache."""
+        """Get a new token from the token server, without the cache."""
         realm = challenge.parameters.get("realm", "")
         if not realm.startswith(("http://", "https://")):
-            raise _refused(f"invalid token server address {realm!r}")
+            raise _make_refusal(f"invalid token server address {realm!r}")
         if (credentials.username or credentials.identity_token) and not self._transport.may_use(
             realm
         ):
-            raise _refused(f"credentials aren't sent to {realm}: it isn't encrypted")
+            raise _make_refusal(f"credentials aren't sent to {realm}: it isn't encrypted")
         query = [("service", service)] if (service := challenge.parameters.get("service")) else []
         query += [("client_id", client_id)]
         if credentials.identity_token:
             return await self._post(realm, scopes, credentials.identity_token, query)
         return await self._get(realm, scopes, credentials, query, offline=offline)
 
-    async def _cached(
+    async def _ensure_token(
         self,
         challenge: Challenge,
         scopes: Sequence[str],
@@ -150,6 +150,7 @@ class Authorizer:
         *,
         fresh: bool,
     ) -> Token:
+        """Return a cached token, or fetch one for all requests that wait for it."""
         key = (
             challenge.parameters.get("realm", ""),
             challenge.parameters.get("service", ""),
@@ -203,7 +204,7 @@ class Authorizer:
     async def _exchange(
         self, method: str, url: str, headers: dict[str, str], body: bytes | None
     ) -> Token:
-        """As patient as with the registry itself. Raises ErrorAnswer, Unreachable."""
+        """Request a token, retrying temporary errors. Raises ErrorAnswer, Unreachable."""
         attempts = self._transport.settings.max_attempts
         for attempt in range(1, attempts):
             try:
@@ -229,18 +230,19 @@ class Authorizer:
                     await read_capped(response, TOKEN_BYTES), type=_TokenAnswer
                 )
             except msgspec.MsgspecError as error:
-                raise _refused(f"unable to decode token response: {error}") from error
+                raise _make_refusal(f"unable to decode token response: {error}") from error
         value = answer.token or answer.access_token
         if not value:
-            raise _refused("authorization server did not include a token in the response")
+            raise _make_refusal("authorization server did not include a token in the response")
         lifetime_s = max(answer.expires_in or LIFETIME_S, LIFETIME_S) - MARGIN_S
         return Token(value, self._clock() + lifetime_s, answer.refresh_token or "")
 
 
 def basic(credentials: Credentials) -> str:
+    """Return the Authorization value for HTTP Basic authentication."""
     pair = f"{credentials.username}:{credentials.password}"
     return f"Basic {base64.b64encode(pair.encode()).decode()}"
 
 
-def _refused(text: str) -> ErrorAnswer:
+def _make_refusal(text: str) -> ErrorAnswer:
     return ErrorAnswer(status=0, items=(ErrorItem("", text),), reason="")

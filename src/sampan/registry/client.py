@@ -46,7 +46,7 @@ _PATIENCE_S = {"GET": 600.0, "POST": 3600.0, "PATCH": 3600.0, "PUT": 3600.0}
 
 @dataclass(frozen=True, slots=True)
 class Discovered:
-    """What `/v2/` of an endpoint said."""
+    """The challenges that `/v2/` of an endpoint answered, and when to ask again."""
 
     challenges: tuple[Challenge, ...]
     expires_s: float
@@ -68,7 +68,7 @@ class Registries:
         return self.transport.settings
 
     def reconfigure(self, settings: RegistrySettings) -> None:
-        """Take over what a reload of the daemon's configuration changed."""
+        """Use new settings after a reload, and forget what endpoints answered."""
         self.transport.reconfigure(settings)
         self._discovered.clear()
 
@@ -77,8 +77,7 @@ class Registries:
 
     @asynccontextmanager
     async def trusting(self, domain: str) -> AsyncIterator["Registries"]:
-        """The same, but `domain` is an insecure registry as long as this lasts ("": it's as the
-        settings say)."""
+        """Yield a client for which `domain` is an insecure registry; this one for ""."""
         if not domain:
             yield self
             return
@@ -90,7 +89,7 @@ class Registries:
             await other.close()
 
     async def discover(self, endpoint: Endpoint) -> tuple[Challenge, ...]:
-        """The challenges of an endpoint; empty if it wants none. Raises Unreachable."""
+        """Return an endpoint's challenges, cached; empty if it has none. Raises Unreachable."""
         known = self._discovered.get(endpoint.base)
         if known is None or not self.is_remembered(endpoint):
             async with self.transport.request("GET", f"{endpoint.base}/v2/") as response:
@@ -105,7 +104,7 @@ class Registries:
         return known is not None and known.expires_s >= self._clock()
 
     async def rediscover(self, endpoint: Endpoint) -> tuple[Endpoint, tuple[Challenge, ...]]:
-        """Forget what the host wanted, and ask it again, without TLS too. Raises Unreachable."""
+        """Ask a host for its challenges again, without TLS too if allowed. Raises Unreachable."""
         found = [endpoint]
         if not endpoint.mirror:
             found = endpoints(self.settings, endpoint.host, pull=False)
@@ -117,7 +116,7 @@ class Registries:
         return found[-1], await self.discover(found[-1])
 
     async def reconsider(self, endpoint: Endpoint) -> list[Endpoint]:
-        """What else to try at a host that gave no answer over verified TLS."""
+        """Return insecure endpoints to try if a host that failed over TLS has a trusted address."""
         if endpoint.insecure or not await self.transport.learn_insecure(endpoint.host):
             return []
         if endpoint.mirror:
@@ -132,10 +131,10 @@ class Registries:
         actions: str,
         without: Collection[str] = (),
     ) -> AsyncIterator["Repository"]:
-        """Those that answer, in the order to try. Raises Unreachable when none does.
+        """Yield the repository at each endpoint that answers, mirrors first.
 
-        Once a secure endpoint has answered, the plain one of the same host isn't offered.
-        `without` are addresses of mirrors to leave out.
+        `without` are mirrors to leave out. Once a host has answered over TLS, its plain endpoint
+        isn't offered. Raises Unreachable if the registry itself doesn't answer.
         """
         failure: SampanError | None = None
         answered: set[str] = set()
@@ -171,7 +170,7 @@ class Registries:
     async def repository(
         self, reference: Reference, credentials: Credentials, *, actions: str
     ) -> "Repository":
-        """The first that answers."""
+        """Return the repository at the first endpoint that answers."""
         async for found in self.repositories(reference, credentials, actions=actions):
             return found
         raise AssertionError("a domain without endpoints")
@@ -214,7 +213,7 @@ class Repository:
         return self._registries.settings.max_attempts
 
     def url(self, path: str) -> str:
-        """`path` below the repository, or an absolute address."""
+        """Return the URL of a path below the repository; absolute ones are kept."""
         if path.startswith(("http://", "https://")):
             return path
         if path.startswith("/"):
@@ -233,19 +232,22 @@ class Repository:
         scopes: Sequence[str] = (),
         retry: bool = True,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Yields an answer with one of the statuses expected. Raises ErrorAnswer, Unreachable."""
+        """Send a request, with authorisation and retries; yield an answer of an expected status.
+
+        Raises ErrorAnswer, Unreachable.
+        """
         exchange = _Exchange(
             method, path, dict(headers or {}), body, frozenset(expect), tuple(scopes)
         )
         async with AsyncExitStack() as stack:
-            yield await self._attempts(stack, exchange, self.max_attempts if retry else 1)
+            yield await self._send_with_retries(stack, exchange, self.max_attempts if retry else 1)
 
-    async def _attempts(
+    async def _send_with_retries(
         self, stack: AsyncExitStack, exchange: "_Exchange", attempts: int
     ) -> aiohttp.ClientResponse:
         for attempt in range(1, attempts + 1):
             try:
-                response = await self._authorised(stack, exchange)
+                response = await self._send_with_renewal(stack, exchange)
             except Unreachable:
                 if attempt == attempts:
                     raise
@@ -260,7 +262,7 @@ class Repository:
             await pause(attempt, error)
         raise AssertionError("no attempt was made")
 
-    async def _authorised(
+    async def _send_with_renewal(
         self, stack: AsyncExitStack, exchange: "_Exchange"
     ) -> aiohttp.ClientResponse:
         renewals = self._renewals
@@ -272,10 +274,7 @@ class Repository:
         return await self._send(stack, exchange)
 
     async def _renew(self, seen: int) -> bool:
-        """Whether the registry isn't any more what was remembered when `seen` renewals were done.
-
-        It is asked once, for all requests that failed side by side.
-        """
+        """Ask again for remembered challenges, once; return whether they changed since `seen`."""
         async with self._renewing:
             if self._remembered:
                 self._remembered = False
@@ -287,7 +286,7 @@ class Repository:
     async def _send(self, stack: AsyncExitStack, exchange: "_Exchange") -> aiohttp.ClientResponse:
         url = self.url(exchange.path)
         for fresh in (False, True):
-            value = await self._authorization(exchange, url, fresh=fresh)
+            value = await self._make_authorization(exchange, url, fresh=fresh)
             headers = exchange.headers | ({"Authorization": value} if value else {})
             response = await stack.enter_async_context(
                 self._registries.transport.request(
@@ -295,11 +294,11 @@ class Repository:
                     url,
                     headers=headers,
                     body=exchange.body,
-                    answer_s=self._patience_s(exchange.method),
+                    answer_s=self._choose_timeout_s(exchange.method),
                 )
             )
             self._remembered = False
-            if response.status != 401 or fresh or not self._ours(url):
+            if response.status != 401 or fresh or not self._is_own_url(url):
                 return response
             self._learn(response)
             if not any(challenge.scheme == "bearer" for challenge in self._challenges) and value:
@@ -307,8 +306,10 @@ class Repository:
             response.release()
         raise AssertionError("unreachable")
 
-    async def _authorization(self, exchange: "_Exchange", url: str, *, fresh: bool) -> str | None:
-        if not self._ours(url):
+    async def _make_authorization(
+        self, exchange: "_Exchange", url: str, *, fresh: bool
+    ) -> str | None:
+        if not self._is_own_url(url):
             return None
         return await self._registries.authorizer.header(
             self._challenges,
@@ -318,14 +319,14 @@ class Repository:
             fresh=fresh,
         )
 
-    def _patience_s(self, method: str) -> float:
-        """Mirrors are asked for speed only."""
+    def _choose_timeout_s(self, method: str) -> float:
+        """Return how long to wait for an answer to begin; briefly at mirrors."""
         if self.endpoint.mirror:
             return SILENCE_S
         return _PATIENCE_S.get(method, SILENCE_S)
 
-    def _ours(self, url: str) -> bool:
-        """Uploads may be sent elsewhere; our authorisation stays with the registry."""
+    def _is_own_url(self, url: str) -> bool:
+        """Return whether a URL is the registry's own, which alone gets our authorisation."""
         return url.startswith(f"{self.endpoint.base}/")
 
     def _learn(self, response: aiohttp.ClientResponse) -> None:

@@ -1,7 +1,8 @@
-"""What can go wrong with a registry, with the words that Docker's clients know.
+"""The failures of registries, in the words that Docker's clients know, and when to try again.
 
 `Unreachable` means that no HTTP answer came (the next endpoint may be tried), `ErrorAnswer` that
-the registry said no. `resolver` turns the latter into kinds that say what it means for an image.
+the registry said no. Pauses between attempts grow from a quarter of a second to eight. A
+Retry-After is heeded up to half a minute; a longer one is reported at once.
 """
 
 import asyncio
@@ -76,7 +77,7 @@ class NoBasicCredentials(Internal):
 
 
 class BlobCorrupt(DataLoss):
-    """What the registry sent isn't what the digest promises."""
+    """The registry sent bytes that don't match the digest."""
 
     def __init__(self, *, digest: str) -> None:
         super().__init__(f"filesystem layer verification failed for digest {digest}")
@@ -94,7 +95,7 @@ class _ErrorBody(msgspec.Struct, frozen=True):
 
 
 async def read_error(response: aiohttp.ClientResponse) -> ErrorAnswer:
-    """The error in a response with an error status; never raises for a strange body."""
+    """Build the error of a response with an error status, whatever its body is."""
     items: tuple[ErrorItem, ...] = ()
     body = b""
     try:
@@ -119,7 +120,7 @@ async def read_error(response: aiohttp.ClientResponse) -> ErrorAnswer:
 
 
 def parse_retry_after(value: str) -> float | None:
-    """Seconds from now; the header has them, or a date (RFC 9110, 10.2.3)."""
+    """Parse a Retry-After header, seconds or a date, into seconds from now."""
     if value.isdecimal():
         return float(value)
     try:
@@ -129,7 +130,7 @@ def parse_retry_after(value: str) -> float | None:
 
 
 def _find_denial(response: aiohttp.ClientResponse) -> str:
-    """RFC 6750: the token is good, but not for this; in the registry's words, if it has some."""
+    """Return the reason of an `insufficient_scope` challenge (RFC 6750); "" without one."""
     for value in response.headers.getall("WWW-Authenticate", []):
         if value[:7].lower() == "bearer " and 'error="insufficient_scope"' in value:
             said = value.partition('error_description="')[2].partition('"')[0]
@@ -143,17 +144,16 @@ def unreachable(method: str, url: str, error: BaseException) -> Unreachable:
 
 
 def is_temporary(error: ErrorAnswer) -> bool:
-    """Whether asking again soon may help."""
+    """Return whether asking again soon may help."""
     if error.is_final:
         return False
     return error.status in _TEMPORARY and (error.retry_after_s or 0.0) <= MAX_RETRY_AFTER_S
 
 
 def is_blob_worth_it(error: ErrorAnswer) -> bool:
-    """Whether a blob's transfer is begun anew, as Docker does it for more than for questions.
+    """Return whether to begin a blob's transfer anew after this error.
 
-    500 is what registries say when their storage stumbles; an upload's session is lost when one of
-    them restarts, or when another one behind the same name is asked.
+    Besides temporary errors, that is after a 500 of the storage or a lost upload session.
     """
     lost = error.status == 500 or error.has("BLOB_UPLOAD_UNKNOWN", "BLOB_UPLOAD_INVALID")
     return is_temporary(error) or (lost and "no space left" not in error.message)

@@ -31,9 +31,10 @@ _RANGE_NOT_SATISFIABLE = 416
 async def stream_blob(
     repository: Repository, descriptor: Descriptor, *, start: int = 0
 ) -> AsyncGenerator[bytes, None]:
-    """Raises ErrorAnswer, Unreachable after the last attempt, BlobCorrupt for a wrong length.
+    """Yield a blob's bytes from `start` on, resuming after breaks.
 
-    Attempts count from the last byte that came: a slow but moving download is never given up.
+    Attempts count from the last byte that came, so a slow download is never given up. Raises
+    ErrorAnswer, Unreachable after the last attempt, BlobCorrupt for a wrong length.
     """
     offset, attempt, ranged = start, 0, True
     sources = [f"blobs/{descriptor.digest}", *(descriptor.urls or ())]
@@ -66,12 +67,12 @@ async def stream_blob(
 async def _read(
     repository: Repository, source: str, descriptor: Descriptor, offset: int, *, ranged: bool
 ) -> AsyncIterator[bytes]:
-    """One attempt, from `offset` to the end."""
+    """Yield a blob's bytes from `offset` on, with one request."""
     headers = {"Range": f"bytes={offset}-"} if offset and ranged else {}
     async with repository.request(
         "GET", source, headers=headers, expect=(200, 206), retry=False
     ) as response:
-        skip = offset - _start(response, descriptor)
+        skip = offset - _parse_range_start(response, descriptor)
         if skip < 0:
             raise BlobCorrupt(digest=descriptor.digest)
         left = descriptor.size - offset
@@ -90,8 +91,8 @@ async def _read(
             raise BlobCorrupt(digest=descriptor.digest)
 
 
-def _start(response: aiohttp.ClientResponse, descriptor: Descriptor) -> int:
-    """The offset of the answer's first byte: 0 when the server took no notice of Range."""
+def _parse_range_start(response: aiohttp.ClientResponse, descriptor: Descriptor) -> int:
+    """Return the offset of an answer's first byte: 0 if the server ignored Range."""
     if response.status != 206:
         return 0
     match = _CONTENT_RANGE.match(response.headers.get("Content-Range", ""))

@@ -69,7 +69,7 @@ class _ConfigFile(msgspec.Struct, frozen=True):
 
 
 def from_config_file(data: bytes) -> dict[str, Credentials]:
-    """Registry host -> credentials; anonymous where a helper keeps them. Raises ValueError."""
+    """Parse a client's config.json into credentials by registry. Raises ValueError."""
     decoded = msgspec.json.decode(data, type=_ConfigFile)
     return {
         parse_server(server): from_auth_config(entry) for server, entry in decoded.auths.items()
@@ -77,12 +77,12 @@ def from_config_file(data: bytes) -> dict[str, Credentials]:
 
 
 def for_domain(keychain: Mapping[str, Credentials], domain: str) -> Credentials:
-    """The credentials for the images of `domain`."""
+    """Return the credentials for a registry; anonymous ones if there are none."""
     return keychain.get(domain, ANONYMOUS)
 
 
 def from_auth_config(config: Any) -> Credentials:
-    """From any object with the members of Docker's AuthConfig."""
+    """Convert any object with the members of Docker's AuthConfig."""
     username, password = config.username or "", config.password or ""
     if config.auth and not username:
         username, _, password = _decode_base64(config.auth).decode().partition(":")
@@ -96,6 +96,7 @@ def from_auth_config(config: Any) -> Credentials:
 
 
 def parse_server(server: str) -> str:
+    """Return the registry's domain in an address that may have a scheme and a path."""
     host = server.removeprefix("https://").removeprefix("http://").partition("/")[0]
     return HUB_DOMAIN if host in {"index.docker.io", HUB_REGISTRY} or server == HUB_INDEX else host
 

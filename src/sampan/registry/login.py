@@ -20,7 +20,7 @@ class Logins:
         self._registries = registries
 
     async def login(self, credentials: Credentials) -> str:
-        """The identity token that the registry gives instead of the password; "" if none.
+        """Check credentials at their registry; return its identity token, or "".
 
         Raises LoginRefused, Unreachable.
         """

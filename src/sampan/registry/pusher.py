@@ -66,7 +66,9 @@ class BlobPusher:
             ) as response:
                 if response.status == 201:
                     return True
-                location = self._location(response.headers.get("Location"), str(response.url))
+                location = self._resolve_location(
+                    response.headers.get("Location"), str(response.url)
+                )
         except ErrorAnswer as error:
             if error.status >= 500:
                 raise
@@ -92,7 +94,7 @@ class BlobPusher:
     async def upload_stream(
         self, digest: Digest, size_bytes: int, chunks: Chunks, progress: Progress
     ) -> None:
-        """The same of bytes that come from elsewhere, from their beginning for each attempt."""
+        """Send a blob from `chunks`, which is called anew for each attempt."""
         attempts = self._repository.max_attempts
         for attempt in range(1, attempts):
             try:
@@ -143,7 +145,7 @@ class BlobPusher:
                 expect=(202, 204),
                 retry=False,
             ) as response:
-                location = self._location(response.headers.get("Location"), location)
+                location = self._resolve_location(response.headers.get("Location"), location)
             await self._finish(location, digest)
         except BaseException:
             await self._cancel(location)
@@ -153,7 +155,7 @@ class BlobPusher:
         async with self._repository.request(
             "POST", "blobs/uploads/", headers={"Content-Length": "0"}, expect=(202,), retry=False
         ) as response:
-            return self._location(response.headers.get("Location"), str(response.url))
+            return self._resolve_location(response.headers.get("Location"), str(response.url))
 
     async def _finish(self, location: str, digest: Digest) -> None:
         separator = "&" if "?" in location else "?"
@@ -167,14 +169,14 @@ class BlobPusher:
             pass
 
     async def _cancel(self, location: str) -> None:
-        """Best effort: registries clear away old sessions by themselves."""
+        """Delete an upload session, ignoring failures: registries clear old ones themselves."""
         with suppress(ErrorAnswer, Unreachable):
             async with self._repository.request(
                 "DELETE", location, expect=range(200, 500), retry=False
             ):
                 pass
 
-    def _location(self, location: str | None, base: str) -> str:
+    def _resolve_location(self, location: str | None, base: str) -> str:
         if location is None:
             raise NoUploadLocation(url=base)
         return str(URL(base, encoded=True).join(URL(location, encoded=True)))

@@ -1,9 +1,8 @@
-"""What has an image as its subject: signatures, SBOMs and the like.
+"""Referrers: the signatures, SBOMs and other manifests that have an image as their subject.
 
-Registries list them at `referrers/DIGEST`, in pages. Those that don't know this address have an
-index at the tag `sha256-...` instead, which clients keep themselves: see "Unavailable Referrers
-API" and "Pushing Manifests with Subject" in the distribution specification. Two that add to it
-at the same moment may lose one entry; the specification has no remedy either.
+Registries list them at `referrers/DIGEST`, in pages. Older registries have an index at the tag
+`sha256-...` instead, which clients keep themselves: see "Unavailable Referrers API" in the
+distribution specification. Two clients that add to it at once may lose an entry.
 """
 
 import msgspec
@@ -38,7 +37,7 @@ def name_listing(digest: str) -> str:
 
 
 async def list_referrers(repository: Repository, digest: str) -> Referrers:
-    """Raises ErrorAnswer if the registry is ill, Unreachable."""
+    """Return a manifest's referrers, by the API or the fallback tag. Raises ErrorAnswer."""
     found: tuple[Descriptor, ...] = ()
     path: str | None = f"referrers/{digest}"
     try:

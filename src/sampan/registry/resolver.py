@@ -82,7 +82,7 @@ class _Tags(msgspec.Struct, frozen=True):
 
 
 class Sources(Protocol):
-    """`client.Registries`, or whoever else has repositories."""
+    """Provides repositories: `client.Registries`, or the other nodes of a swarm."""
 
     def repositories(
         self,
@@ -106,9 +106,9 @@ class Resolver:
         platform: Platform | None = None,
         without: Collection[str] = (),
     ) -> Resolved:
-        """`without`: addresses of mirrors that have failed.
+        """Fetch the manifest that a reference means for a platform; `without` are failed mirrors.
 
-        Raises ManifestMissing and its kin, Unreachable, ErrorAnswer, NoMatch.
+        Raises NotFound, Unreachable, ErrorAnswer.
         """
         failed = set(without)
         while True:
@@ -123,7 +123,7 @@ class Resolver:
     async def top(
         self, reference: Reference, *, credentials: Credentials, without: Collection[str] = ()
     ) -> tuple[Repository, Blob]:
-        """What the reference itself names, and where it was found."""
+        """Fetch the manifest or index that a reference names, and return it with its repository."""
         target = reference.digest or reference.tag or "latest"
         failure: Exception | None = None
         candidates = self._registries.repositories(
@@ -145,7 +145,7 @@ class Resolver:
     async def index(
         self, reference: Reference, *, credentials: Credentials
     ) -> tuple[Descriptor, list[Platform]]:
-        """What GET /distribution shows: the descriptor and the platforms offered."""
+        """Return the descriptor that a reference names, and the platforms that it offers."""
         repository, top = await self.top(reference, credentials=credentials)
         document = _parse(top)
         if isinstance(document, Index):
@@ -158,10 +158,12 @@ class Resolver:
             return top.descriptor, []
 
     async def tags(self, reference: Reference, *, credentials: Credentials) -> list[str]:
-        """All tags of a repository, page by page."""
+        """Return all tags of a repository, sorted."""
         async for repository in self._registries.repositories(reference, credentials, actions=PULL):
             try:
-                return sorted(await _tags(repository))  # older registries give them in any order
+                return sorted(
+                    await _fetch_tags(repository)
+                )  # older registries give them in any order
             except MIRROR_FAILURES as error:
                 if repository.endpoint.mirror:
                     continue
@@ -185,7 +187,7 @@ async def _select(
     return Resolved(reference, repository, top, blob, document)
 
 
-async def _tags(repository: Repository) -> list[str]:
+async def _fetch_tags(repository: Repository) -> list[str]:
     found: list[str] = []
     path: str | None = "tags/list"
     while path is not None:
@@ -200,7 +202,7 @@ async def _tags(repository: Repository) -> list[str]:
 async def fetch_manifest(
     repository: Repository, target: str, *, expected: Descriptor | None = None
 ) -> Blob:
-    """By tag or digest. Raises ErrorAnswer, ManifestCorrupt."""
+    """Fetch a manifest by tag or digest, and verify it. Raises ErrorAnswer, ManifestCorrupt."""
     async with repository.request(
         "GET", f"manifests/{target}", headers={"Accept": _ACCEPT}
     ) as response:
@@ -208,11 +210,11 @@ async def fetch_manifest(
         media_type = response.headers.get("Content-Type", "").partition(";")[0].strip()
         promised = response.headers.get("Docker-Content-Digest", "")
     digest = sha256_of(data)
-    wanted = target if ":" in target else _valid(promised) or digest
+    wanted = target if ":" in target else _try_parse_digest(promised) or digest
     if digest != wanted or (expected is not None and expected.size != len(data)):
         raise ManifestCorrupt(digest=wanted)
     if media_type not in mediatypes.INDEXES | mediatypes.MANIFESTS | mediatypes.SCHEMA1:
-        media_type = _declared(data) or mediatypes.DOCKER_MANIFEST
+        media_type = _read_media_type(data) or mediatypes.DOCKER_MANIFEST
     platform = expected.platform if expected else None
     descriptor = Descriptor(mediaType=media_type, digest=digest, size=len(data), platform=platform)
     return Blob(descriptor, data)
@@ -221,7 +223,7 @@ async def fetch_manifest(
 async def fetch_small(
     repository: Repository, descriptor: Descriptor, *, limit: int = MAX_MANIFEST_BYTES
 ) -> bytes:
-    """A blob that fits in memory (a config), checked. Raises ErrorAnswer, DataLoss."""
+    """Fetch a blob into memory, and verify it. Raises ErrorAnswer, DataLoss."""
     if descriptor.size > limit:
         raise InvalidArgument(f"blob {descriptor.digest} is too large: {descriptor.size} bytes")
     async with repository.request("GET", f"blobs/{descriptor.digest}") as response:
@@ -232,7 +234,7 @@ async def fetch_small(
 
 
 def translate(error: ErrorAnswer, reference: Reference) -> Exception:
-    """Say what the answer means for the image asked for, in Docker's words."""
+    """Turn a registry's error into the one that Docker gives for this image."""
     if reference.domain == DEFAULT_DOMAIN and error.status == 401:
         return PullDenied(reference=reference, error=error)
     if error.status == 403 or error.has("DENIED"):
@@ -245,14 +247,14 @@ def translate(error: ErrorAnswer, reference: Reference) -> Exception:
     return error
 
 
-def _valid(digest: str) -> Digest | None:
+def _try_parse_digest(digest: str) -> Digest | None:
     try:
         return parse_digest(digest)
     except InvalidDigest:
         return None
 
 
-def _declared(data: bytes) -> str | None:
+def _read_media_type(data: bytes) -> str | None:
     class Typed(msgspec.Struct):
         mediaType: str = ""
 

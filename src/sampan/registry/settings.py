@@ -1,14 +1,12 @@
-"""Which registries are spoken to, and how: mirrors, insecure registries, certificates.
+"""The settings of registries: mirrors, insecure registries, certificates.
 
 A registry is named by the domain part of an image reference (`reg.example:5000`). `docker.io` is
-served by registry-1.docker.io, or by the host that the settings put in its place (`default`). Any
-registry may have mirrors: they are asked first, in order, and only for pulls, without the user's
-credentials; one may have a path, below which its API begins. A registry is *insecure* when it is on
-loopback or named in the settings (host, host:port, or a CIDR that holds its address): then its
-certificate isn't checked, and plain HTTP is tried when TLS doesn't answer. All others are spoken to
-over verified TLS alone.
+served by registry-1.docker.io, or by the host in `default`. Any registry may have mirrors: they are
+asked first, in order, only for pulls and without the user's credentials. A registry is *insecure*
+if it is on loopback or named in the settings (host, host:port, or a CIDR that holds its address):
+then its certificate isn't checked, and plain HTTP is tried if TLS doesn't answer.
 
-On disk, read only, Docker's layout:
+Certificates are read from Docker's layout:
 
     <certs_dir>/<host[:port]>/*.crt        extra certificate authorities
     <certs_dir>/<host[:port]>/*.cert+.key  client certificates
@@ -60,7 +58,7 @@ class Endpoint:
 
 
 def check(settings: RegistrySettings) -> None:
-    """Raises InvalidArgument for what can't be a mirror or a registry."""
+    """Raise InvalidArgument for an invalid mirror or registry name."""
     for mirror in (*settings.mirrors, *(one for of in settings.mirrors_of.values() for one in of)):
         check_mirror(mirror)
     for name in settings.mirrors_of:
@@ -83,13 +81,13 @@ def check_mirror(mirror: str) -> None:
 
 
 def check_host(name: str) -> None:
-    """A registry's name as references have it: host or host:port."""
+    """Raise InvalidArgument unless the name is HOST or HOST:PORT."""
     if not _HOST.fullmatch(name):
         raise InvalidArgument(f'invalid registry "{name}": it must be HOST or HOST:PORT')
 
 
 def is_insecure(settings: RegistrySettings, host: str) -> bool:
-    """`host` as in a reference: name or address, with or without a port."""
+    """Return whether a host, with or without a port, may be used without verified TLS."""
     name, _ = split_port(host)
     if name == "localhost" or host in settings.insecure or name in settings.insecure:
         return True
@@ -97,7 +95,7 @@ def is_insecure(settings: RegistrySettings, host: str) -> bool:
 
 
 def is_within(address: str, networks: Iterable[str]) -> bool:
-    """Whether a literal address is in one of them; names among the networks are passed over."""
+    """Return whether a literal address lies in one of the networks; host names never match."""
     try:
         literal = ipaddress.ip_address(address)
     except ValueError:
@@ -106,7 +104,7 @@ def is_within(address: str, networks: Iterable[str]) -> bool:
 
 
 def registry_host(settings: RegistrySettings, domain: str) -> str:
-    """The host that serves the images of `domain`."""
+    """Return the host that serves the images of `domain`."""
     return (settings.default or HUB_REGISTRY) if domain == HUB_DOMAIN else domain
 
 
@@ -116,7 +114,7 @@ def mirrors_of(settings: RegistrySettings, domain: str) -> tuple[str, ...]:
 
 
 def endpoints(settings: RegistrySettings, domain: str, *, pull: bool) -> list[Endpoint]:
-    """What to try, in order; a later one only when the earlier can't be reached at all."""
+    """Return the URLs to try for a registry, in order; mirrors only for a `pull`."""
     found = []
     for mirror in mirrors_of(settings, domain) if pull else ():
         host = urlsplit(mirror).netloc

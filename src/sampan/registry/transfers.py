@@ -19,7 +19,7 @@ Work = Callable[[Watch[Progress], AsyncExitStack], Awaitable[Result]]
 
 
 class Transfer(Generic[Progress, Result]):
-    """One piece of work and those who wait for it; made by `Transfers.join` only."""
+    """One piece of work and its waiters; made by `Transfers.join` only."""
 
     def __init__(self) -> None:
         self.held = AsyncExitStack()
@@ -74,7 +74,7 @@ class Transfers(Generic[Progress, Result]):
     async def join(
         self, key: str, work: Work[Progress, Result], watcher: Watch[Progress]
     ) -> AsyncIterator[Transfer[Progress, Result]]:
-        """Start or join; what the work holds stays held until the block is left."""
+        """Start the work for `key` or join it; its resources stay held until all have left."""
         transfer = self._active.get(key)
         if transfer is None or transfer.done:
             transfer = Transfer()

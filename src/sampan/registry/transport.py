@@ -37,14 +37,17 @@ Body = bytes | Callable[[], AsyncIterator[bytes]] | None
 
 
 class GuardedResolver(AbstractResolver):
-    """The machine's resolver, which remembers who was trusted for where it is."""
+    """A resolver that keeps a name within the insecure networks for which it lost its TLS.
+
+    A name's addresses may change at any moment, and must not lead plain HTTP elsewhere.
+    """
 
     def __init__(self) -> None:
         self._inner: AbstractResolver | None = None
         self._networks: dict[str, Sequence[str]] = {}
 
     async def trust(self, name: str, networks: Sequence[str]) -> bool:
-        """Whether `name` has an address in `networks`; from now on it has no others."""
+        """Return whether `name` has an address in `networks`; if so, allow it no others."""
         try:
             found = await self._open().resolve(name, 0, socket.AF_UNSPEC)
         except OSError:
@@ -75,7 +78,7 @@ class GuardedResolver(AbstractResolver):
             self._inner = None
 
     def _open(self) -> AbstractResolver:
-        """Made when it is first needed: it belongs to the event loop that runs then."""
+        """Return the machine's resolver, made at first use since it belongs to the running loop."""
         if self._inner is None:
             self._inner = DefaultResolver()
         return self._inner
@@ -83,7 +86,7 @@ class GuardedResolver(AbstractResolver):
 
 @dataclass(frozen=True, slots=True)
 class _Sending:
-    """What goes to each address on the way; `headers` lose what the next one mustn't see."""
+    """A request for each address of a redirect; other origins don't get its Authorization."""
 
     method: str
     headers: dict[str, str]
@@ -102,16 +105,15 @@ class Transport:
         self._contexts: dict[str, tuple[Mapping[Path, int], ssl.SSLContext | bool]] = {}
 
     def reconfigure(self, settings: RegistrySettings) -> None:
-        """For the next requests; those under way end as they began."""
+        """Use new settings for the next requests."""
         self.settings = settings
         self._contexts.clear()
         self._resolver.forget()
 
     async def learn_insecure(self, host: str) -> bool:
-        """Whether a host that wasn't taken for an insecure registry is one by its address.
+        """Make a host insecure if its address is in an insecure network; return whether it did.
 
-        It costs a look-up of the name, so ask only when TLS has failed. A proxy looks names up by
-        itself: behind one the address says nothing.
+        It costs a name look-up, so ask only after TLS has failed. Behind a proxy it returns False.
         """
         name, _ = split_port(host)
         settings = self.settings
@@ -163,7 +165,7 @@ class Transport:
                 return response
             target = str(URL(url).join(URL(location, encoded=True)))
             self._check_downgrade(url, target)
-            if not _same_origin(url, target):
+            if not _is_same_origin(url, target):
                 headers.pop("Authorization", None)
             response.release()
             url = target
@@ -174,7 +176,7 @@ class Transport:
         )
 
     def _check_downgrade(self, url: str, target: str) -> None:
-        """What began over TLS doesn't go on in the open, but to hosts configured for that."""
+        """Refuse a redirect from TLS to plain HTTP, except to insecure registries."""
         if url.startswith("https://") and not self.may_use(target):
             raise ErrorAnswer(
                 status=0,
@@ -183,7 +185,7 @@ class Transport:
             )
 
     def may_use(self, url: str) -> bool:
-        """Plain HTTP is for loopback and configured hosts."""
+        """Return whether a URL has TLS, or is of a host that may do without."""
         parts = urlsplit(url)
         return parts.scheme == "https" or (
             parts.scheme == "http" and is_insecure(self.settings, parts.netloc)
@@ -202,7 +204,7 @@ class Transport:
                     headers=sending.headers,
                     data=body() if callable(body) else body,
                     allow_redirects=False,
-                    ssl=self._ssl(target, proxy),
+                    ssl=self._choose_tls(target, proxy),
                     proxy=proxy,
                     timeout=aiohttp.ClientTimeout(
                         total=None, sock_connect=CONNECT_S, sock_read=sending.answer_s
@@ -229,11 +231,11 @@ class Transport:
             )
         return self._session
 
-    def _ssl(self, url: URL, proxy: str | None) -> ssl.SSLContext | bool:
+    def _choose_tls(self, url: URL, proxy: str | None) -> ssl.SSLContext | bool:
         host = url.raw_authority
         if url.scheme != "https":
             return client_context() if proxy and proxy.startswith("https:") else True
-        files = _certificates(self.settings.certs_dir / host)
+        files = _list_certificates(self.settings.certs_dir / host)
         known = self._contexts.get(host)
         if known is None or known[0] != files:  # what is put there counts without a restart
             known = self._contexts[host] = files, _context(self.settings, host, list(files))
@@ -241,7 +243,7 @@ class Transport:
 
 
 def _expect_body(response: aiohttp.ClientResponse) -> None:
-    """The answer has begun: from now on silence means that the connection is dead."""
+    """Shorten the read timeout once an answer has begun."""
     connection = response.connection  # None when the whole answer is here
     if connection is not None and connection.protocol is not None:
         connection.protocol.read_timeout = SILENCE_S
@@ -249,7 +251,7 @@ def _expect_body(response: aiohttp.ClientResponse) -> None:
 
 
 async def read_capped(response: aiohttp.ClientResponse, limit: int) -> bytes:
-    """A whole answer that has to be small. Raises InvalidArgument beyond `limit`, Unreachable."""
+    """Read a whole answer. Raises InvalidArgument beyond `limit` bytes, Unreachable."""
     parts: list[bytes] = []
     size = 0
     try:
@@ -263,13 +265,13 @@ async def read_capped(response: aiohttp.ClientResponse, limit: int) -> bytes:
     return b"".join(parts)
 
 
-def _same_origin(one: str, other: str) -> bool:
+def _is_same_origin(one: str, other: str) -> bool:
     first, second = urlsplit(one), urlsplit(other)
     return (first.scheme, first.netloc) == (second.scheme, second.netloc)
 
 
-def _certificates(folder: Path) -> dict[Path, int]:
-    """The files of a certs.d folder with their times of change."""
+def _list_certificates(folder: Path) -> dict[Path, int]:
+    """Return the files of a certs.d folder with their times of change."""
     try:
         return {path: path.stat().st_mtime_ns for path in sorted(folder.iterdir())}
     except (FileNotFoundError, NotADirectoryError):

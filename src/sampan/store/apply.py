@@ -52,8 +52,11 @@ class _Hashing:
 def extract(
     source: Readable, root: Path, *, hash_uncompressed: bool = True, ahead: Ahead = nullcontext
 ) -> Unpacked:
-    """As `extract`. A caller that hashes the bytes anyway spares it for uncompressed ones.
-    Compressed ones can be decompressed and hashed `ahead`, by whoever reads its argument."""
+    """Unpack a layer, compressed or not, into the empty directory `root`.
+
+    A caller that hashes plain bytes itself can turn `hash_uncompressed` off. `ahead` may read
+    compressed ones in another thread. Raises InvalidArgument, DataLoss, OSError.
+    """
     compression, plain = decompressed(source)
     hashing = None
     if hash_uncompressed or compression is not Compression.PLAIN:

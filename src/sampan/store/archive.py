@@ -57,7 +57,7 @@ class _Changing(TarWriter):
 
 
 def _clamp(latest_ns: int) -> Change:
-    """No member is younger than that."""
+    """Return a change that caps each member's time at `latest_ns`."""
     return lambda entry: (
         msgspec.structs.replace(entry, mtime_ns=latest_ns) if entry.mtime_ns > latest_ns else entry
     )
@@ -95,18 +95,18 @@ class TreeWriter:
         self._writer.finish()
 
     def add_root(self, root: Path | int) -> None:
-        """What is in the directory, not the directory itself."""
+        """Write a directory's content, without the directory itself."""
         descriptor = os.dup(root) if isinstance(root, int) else os.open(root, _DIR_FLAGS)
         self._add_tree(descriptor, "")
 
     def add_known(self, entry: Entry, data: Readable | None = None) -> None:
-        """A file or directory as `entry` says that it is; nobody looks."""
+        """Write an entry as given, without looking at the disk."""
         xattrs = {key: entry.xattrs[key] for key in entry.xattrs if _is_archived(key)}
         in_seconds = entry.mtime_ns // NANOS * NANOS
         self._writer.add(msgspec.structs.replace(entry, mtime_ns=in_seconds, xattrs=xattrs), data)
 
     def add_one(self, folder: int, name: str, as_name: str) -> None:
-        """One name in a folder, with all that is in it."""
+        """Write one name in a folder as `as_name`, with all that is below it."""
         found = os.stat(name, dir_fd=folder, follow_symlinks=False)
         if stat.S_ISDIR(found.st_mode):
             descriptor = os.open(name, _DIR_FLAGS, dir_fd=folder)
@@ -116,8 +116,8 @@ class TreeWriter:
             self._add_other(folder, name, as_name, found)
 
     def _add_tree(self, descriptor: int, prefix: str) -> None:
-        """Takes the descriptor. A stack instead of recursion: containers can nest very deeply."""
-        stack = [(descriptor, prefix, _names(descriptor))]
+        """Write a tree and close its descriptor; no recursion, as containers nest deeply."""
+        stack = [(descriptor, prefix, _list_reversed(descriptor))]
         try:
             while stack:
                 folder, prefix, names = stack[-1]
@@ -133,7 +133,7 @@ class TreeWriter:
                 os.close(folder)
 
     def _visit(self, folder: int, name: str, prefix: str) -> tuple[int, str, list[str]] | None:
-        """Write one name; for a directory, what to go on with."""
+        """Write one name; for a directory return its descriptor, prefix and names."""
         full = prefix + name
         if self._keep is not None and not self._keep(full):
             return None
@@ -149,10 +149,10 @@ class TreeWriter:
         if self._fill is not None and self._fill(full, self):
             os.close(descriptor)
             return None
-        return descriptor, f"{full}/", _names(descriptor)
+        return descriptor, f"{full}/", _list_reversed(descriptor)
 
     def _add_directory(self, descriptor: int, name: str) -> None:
-        entry = _entry(name, os.fstat(descriptor), Kind.DIRECTORY, xattrs=_xattrs(descriptor))
+        entry = _entry(name, os.fstat(descriptor), Kind.DIRECTORY, xattrs=_read_xattrs(descriptor))
         self._writer.add(entry)
         if self._layer and is_opaque(descriptor):
             self._writer.add(Entry(name=f"{name}/{OPAQUE_NAME}", mode=0))
@@ -178,13 +178,13 @@ class TreeWriter:
             self._writer.add(_entry(full, found, kind))
 
     def _add_file(self, folder: int, name: str, full: str) -> None:
-        """Size and attributes are taken from the open file, so that they fit what follows."""
+        """Write a regular file, with size and attributes taken from the open file."""
         descriptor = self._open_file(name, folder)
         if descriptor is None:
             return
         with open(descriptor, "rb", buffering=0) as source:  # noqa: PTH123 - a descriptor
             found = os.fstat(descriptor)
-            entry = _entry(full, found, Kind.REGULAR, xattrs=_xattrs(descriptor))
+            entry = _entry(full, found, Kind.REGULAR, xattrs=_read_xattrs(descriptor))
             self._writer.add(entry, source)
 
 
@@ -193,7 +193,7 @@ def _open_still(name: str, folder: int) -> int | None:
 
 
 def _open_regular(name: str, folder: int) -> int | None:
-    """None if it's something else by now: opening a device may do something."""
+    """Open a file for reading; return None if it is no regular file any more."""
     held = os.open(name, _HOLD_FLAGS, dir_fd=folder)
     try:
         if not stat.S_ISREG(os.fstat(held).st_mode):
@@ -203,12 +203,12 @@ def _open_regular(name: str, folder: int) -> int | None:
         os.close(held)
 
 
-def _names(descriptor: int) -> list[str]:
-    """Sorted backwards: the next one is popped off the end."""
+def _list_reversed(descriptor: int) -> list[str]:
+    """List a directory backwards, so that the next name is popped off the end."""
     return sorted(os.listdir(descriptor), reverse=True)
 
 
-def _xattrs(descriptor: int) -> dict[str, bytes]:
+def _read_xattrs(descriptor: int) -> dict[str, bytes]:
     try:
         names = os.listxattr(descriptor)
     except OSError:

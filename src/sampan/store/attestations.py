@@ -1,4 +1,4 @@
-"""What is attested of images: in-toto statements, where BuildKit puts them.
+"""Attestations of images: in-toto statements, stored as BuildKit stores them.
 
 An image's index has a manifest for an unknown platform, whose annotations name the manifest that it
 is about; its layers are the statements.
@@ -24,26 +24,26 @@ NOWHERE = Platform(architecture="unknown", os="unknown")
 
 @dataclass(frozen=True, slots=True)
 class Stated:
-    """A statement that is here."""
+    """A locally stored statement."""
 
     blob: Descriptor
     predicate_type: str
 
 
 def entries_about(document: Index | Manifest | None, manifest: Digest) -> Sequence[Descriptor]:
-    """The entries of an index that are about one of its images."""
+    """Return the attestation entries of an index that are about one of its manifests."""
     entries = document.manifests if isinstance(document, Index) else ()
     return [one for one in entries if is_about(one) == manifest]
 
 
 def is_about(entry: Descriptor) -> str:
-    """The manifest that an attestation's entry names; "" for any other entry."""
+    """Return the digest of the manifest that an attestation's entry is about; else ""."""
     told = entry.annotations or {}
     return told.get(REFERENCE_DIGEST, "") if told.get(REFERENCE_TYPE) == ATTESTATION else ""
 
 
 def find_statements(tops: Tops, found: Named) -> list[Stated]:
-    """Of just this image. Blocks on the disk."""
+    """Return the stored statements about one platform's image. Blocks."""
     manifest = tops.manifest_of(found)
     if manifest is None or found.top is None:
         return []

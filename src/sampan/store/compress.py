@@ -38,8 +38,7 @@ _DOCKER_TYPES = _OCI_TYPES | {
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """How layers are to go out. `level` is the compression's own; `forces`: also those that are
-    compressed in another way already."""
+    """The compression for layers; `forces` also repacks those with another compression."""
 
     compression: Compression = Compression.GZIP
     level: int | None = None
@@ -53,8 +52,8 @@ class _Packer(Protocol):
 
 
 def compressed_form(content: ContentStore, blob: Descriptor) -> Descriptor | None:
-    """The blob itself if registries and their clients take it as it is."""
-    compression = _compression_of(content, blob)
+    """Return a blob's descriptor if it is gzip or zstd, as registries take it; else None."""
+    compression = _detect_compression(content, blob)
     if compression not in {Compression.GZIP, Compression.ZSTD}:
         return None
     if mediatypes.is_layer(blob.mediaType) and blob.mediaType not in mediatypes.PLAIN_LAYERS:
@@ -70,13 +69,13 @@ def describe_layer(digest: Digest, size_bytes: int, compression: Compression) ->
 
 
 def compress(content: ContentStore, blob: Descriptor, lease: Lease) -> Descriptor:
-    """Another blob with the same layer, which `lease` keeps."""
+    """Write a gzip blob of the same layer, which `lease` keeps."""
     return _repack(content, blob, lease, Form(is_oci=False))
 
 
 def pack(content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> Descriptor:
-    """The layer in this form: the same blob if it's that already, or needn't be changed."""
-    compression = _compression_of(content, blob)
+    """Return the layer in this form, writing a new blob only if needed."""
+    compression = _detect_compression(content, blob)
     is_kept = compression in _OCI_TYPES and compression is not Compression.PLAIN
     if compression is form.compression or (is_kept and not form.forces):
         names = _OCI_TYPES if form.is_oci else _DOCKER_TYPES
@@ -84,7 +83,7 @@ def pack(content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> D
     return _repack(content, blob, lease, form)
 
 
-def _compression_of(content: ContentStore, blob: Descriptor) -> Compression:
+def _detect_compression(content: ContentStore, blob: Descriptor) -> Compression:
     with content.open(blob.digest) as file:
         return detect(file.read(MAGIC_BYTES))
 
@@ -132,7 +131,7 @@ _PACKERS: dict[Compression, Callable[[int | None], _Packer]] = {
 
 
 def as_oci(layer: Descriptor) -> Descriptor:
-    """The two families have names of their own for the same gzip bytes."""
+    """Replace Docker's media type of a gzip layer by OCI's."""
     if layer.mediaType != mediatypes.DOCKER_LAYER_GZIP:
         return layer
     return Descriptor(mediaType=mediatypes.OCI_LAYER_GZIP, digest=layer.digest, size=layer.size)

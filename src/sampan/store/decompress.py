@@ -41,14 +41,14 @@ class CorruptCompression(DataLoss):
 
 
 def detect(beginning: bytes) -> Compression:
-    """Needs the first MAGIC_BYTES bytes, or all there are."""
+    """Recognise a compression by a stream's first MAGIC_BYTES bytes."""
     for magic, compression in _MAGIC:
         if beginning.startswith(magic):
             return compression
     return Compression.PLAIN
 
 
-class Joined:
+class _Prefixed:
     """A stream with its first bytes put back."""
 
     def __init__(self, beginning: bytes, source: Readable) -> None:
@@ -63,18 +63,18 @@ class Joined:
 
 
 def peek(source: Readable, size: int) -> tuple[bytes, Readable]:
-    """The first bytes (fewer at the end), and a stream that still has them."""
+    """Return a stream's first bytes (fewer at its end), and a stream that still has them."""
     beginning = b""
     while len(beginning) < size:
         piece = source.read(CHUNK)
         if not piece:
             break
         beginning += piece
-    return beginning[:size], Joined(beginning, source)
+    return beginning[:size], _Prefixed(beginning, source)
 
 
 def decompressed(source: Readable) -> tuple[Compression, Readable]:
-    """What the stream is, and its plain bytes. Reading raises CorruptCompression."""
+    """Return a stream's compression and its plain bytes; reading raises CorruptCompression."""
     beginning, whole = peek(source, MAGIC_BYTES)
     compression = detect(beginning)
     if compression is Compression.PLAIN:
@@ -174,6 +174,6 @@ class _Decompressing:
             return False
         if detect(rest) is not self._compression:
             raise CorruptCompression(self._compression, "invalid header after the end")
-        self._source = Joined(rest, self._source)
+        self._source = _Prefixed(rest, self._source)
         self._inner = _MAKERS[self._compression]()
         return True

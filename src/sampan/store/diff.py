@@ -34,7 +34,7 @@ class Change:
 
 
 def changes(upper: Path, lowers: list[Path]) -> list[Change]:
-    """Changes of `upper` against the stack below it (uppermost first), sorted by path.
+    """Return the changes of `upper` against `lowers` (uppermost first), sorted by path.
 
     Directories that are in `upper` only because something in them changed count as modified.
     """
@@ -67,7 +67,7 @@ def _change(entry: os.DirEntry[str], below: list[str], path: str) -> Change | No
 
 
 def _find(below: list[str], name: str) -> os.stat_result | None:
-    """What the lower view shows under the name."""
+    """Return the status of a name in the merged lower directories; None if it isn't there."""
     for directory in below:
         try:
             found = os.lstat(f"{directory}/{name}")
@@ -78,7 +78,7 @@ def _find(below: list[str], name: str) -> os.stat_result | None:
 
 
 def _subdirectories(below: list[str], name: str) -> list[str]:
-    """The directories that the lower view merges under the name."""
+    """Return the lower directories that overlay merges under the name."""
     found = []
     for directory in below:
         path = f"{directory}/{name}"
@@ -126,11 +126,10 @@ def write_layer(
     is_still: bool = False,
     fill: Fill | None = None,
 ) -> None:
-    """The directory of one snapshot as a layer archive: whiteouts become `.wh.` files.
+    """Write a snapshot's directory as a layer archive: whiteouts become `.wh.` files.
 
     `keep` is asked for each path relative to `upper`. Younger files than `latest_ns` get that time.
-    `is_still`: nobody else can change the directory, which is faster to read then. `fill` as for
-    TreeWriter.
+    `is_still` and `fill` are TreeWriter's.
     """
     writer = TreeWriter(
         out, layer=True, keep=keep, latest_ns=latest_ns, is_still=is_still, fill=fill
@@ -148,11 +147,10 @@ def write_tree(
     latest_ns: int | None = None,
     ids: IdMap | None = None,
 ) -> None:
-    """A whole tree as an archive, without its root directory.
+    """Write a tree (a path or descriptor) as an archive, without its root directory.
 
-    `root` may be a directory descriptor. `prefix` goes before all names; `keep` is asked for each
-    path (relative to `root`), and a directory that isn't kept takes what is in it along. `ids` are
-    those of the user namespace that has the tree.
+    `prefix` goes before all names. `keep` is asked for each relative path; a directory that isn't
+    kept is left out whole. `ids` are those of the tree's user namespace.
     """
     writer = TreeWriter(out, layer=False, prefix=prefix, keep=keep, latest_ns=latest_ns, ids=ids)
     writer.add_root(root)
@@ -168,10 +166,9 @@ def write_path(
     keep: Callable[[str], bool] | None = None,
     ids: IdMap | None = None,
 ) -> None:
-    """One file or directory with all in it that `keep` lets pass, called `as_name` in the archive.
+    """Write one file or tree in the open directory `folder` as an archive, named `as_name`.
 
-    `folder` is a descriptor of the directory that holds it, opened for reading. A symlink goes as
-    a link. `ids` as in `write_tree`. Raises FileNotFoundError.
+    A symlink isn't followed. `keep` and `ids` are as in `write_tree`. Raises FileNotFoundError.
     """
     writer = TreeWriter(out, layer=False, keep=keep, ids=ids)
     writer.add_one(folder, name, as_name)

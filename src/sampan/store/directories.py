@@ -41,7 +41,7 @@ class Directories:
         os.close(self._root_fd)
 
     def clear(self, parent: int, name: str) -> None:
-        """Take away what has the name."""
+        """Remove the file or tree with this name, to make room for a member."""
         found = os.stat(name, dir_fd=parent, follow_symlinks=False)
         if stat.S_ISDIR(found.st_mode):
             if self._keep:
@@ -75,7 +75,7 @@ class Directories:
                 os.close(descriptor)
 
     def open(self, parts: Parts, *, create: bool = True) -> int:
-        """A descriptor of the directory (owned by the cache), made if missing."""
+        """Return a descriptor of a directory, made if missing; the cache owns it."""
         if not parts:
             return self._root_fd
         known = self._open.get(parts)
@@ -92,7 +92,7 @@ class Directories:
         raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
 
     def _walk(self, parts: Parts, *, create: bool) -> int | Parts:
-        """Open name by name; at a symlink, say where the whole path leads instead."""
+        """Open a path name by name; at a symlink return the path that it leads to instead."""
         depth = max(len(parts) - 1, 0)  # a link may lead to the tree itself: no parts
         while depth and parts[:depth] not in self._open:
             depth -= 1
@@ -106,7 +106,7 @@ class Directories:
                         raise
                     if not _is_link(current, parts[at]):
                         raise
-                    return (*self._resolved(parts[: at + 1]), *parts[at + 1 :])
+                    return (*self._resolve_link(parts[: at + 1]), *parts[at + 1 :])
                 os.close(current)
                 current = child
             found, current = current, -1
@@ -115,8 +115,8 @@ class Directories:
             if current >= 0:
                 os.close(current)
 
-    def _resolved(self, link: Parts) -> Parts:
-        """Where a symlink ends inside the tree. A directory must be there: none is made for it."""
+    def _resolve_link(self, link: Parts) -> Parts:
+        """Resolve a symlink inside the tree; its target must be an existing directory."""
         real = resolve_beneath(self._root, "/".join(link)).relative_to(self._root).parts
         found = self._walk(real, create=False)
         if isinstance(found, int):
@@ -136,12 +136,12 @@ class Directories:
         return os.open(name, _DIR_FLAGS, dir_fd=parent)
 
     def forget(self) -> None:
-        """Paths may lead elsewhere now. Descriptors in use stay open until the next member."""
+        """Empty the cache, as paths may lead elsewhere now; `trim` closes the descriptors."""
         self._retired += self._open.values()
         self._open.clear()
 
     def trim(self) -> None:
-        """Between members: close what nobody uses any more."""
+        """Close retired and surplus descriptors. Call only between members."""
         while self._retired:
             os.close(self._retired.pop())
         while len(self._open) > _OPEN_DIRS:

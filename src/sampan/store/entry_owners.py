@@ -24,7 +24,7 @@ Change = Callable[[Entry], Entry]
 
 @dataclass(frozen=True, slots=True)
 class Translation:
-    """Of a file's owner, and of an attribute by its name."""
+    """Translates a file's owner and its extended attributes into or out of a user namespace."""
 
     owner: Callable[[int, int], tuple[int, int]]
     xattr: Callable[[str, bytes], bytes]
@@ -36,7 +36,7 @@ class Translation:
 
 
 def inward(ids: IdMap) -> Translation:
-    """From what the machine says to what the namespace sees."""
+    """Return the translation from the host's ids to the namespace's."""
     return Translation(ids.inside, _without_root)
 
 
@@ -45,12 +45,12 @@ def outward(ids: IdMap) -> Translation:
 
 
 def from_machine(ids: IdMap) -> Change:
-    """For entries of files that were looked at from outside."""
+    """Return a change of entries from the host's owners to the namespace's."""
     return inward(ids).entry
 
 
 def to_machine(ids: IdMap) -> Change:
-    """For entries that are going to be files."""
+    """Return a change of entries from the namespace's owners to the host's."""
     return outward(ids).entry
 
 

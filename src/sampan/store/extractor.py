@@ -81,12 +81,12 @@ class Extractor:
         self._directories.close()
 
     def add(self, entry: Entry, reader: TarReader) -> None:
-        """Raises InvalidArgument for what must not be, NoSpace or OSError for what can't."""
+        """Extract one member. Raises InvalidArgument for a bad one, NoSpace, OSError."""
         self._directories.trim()
         parts = self._place(entry.name)
         try:
             if self._layer and parts and parts[-1].startswith(WHITEOUT_PREFIX):
-                self._whiteout(parts, entry.name)
+                self._add_whiteout(parts, entry.name)
                 return
             self._create(parts, entry, reader)
         except OSError as error:
@@ -96,8 +96,7 @@ class Extractor:
         self.inodes += 1
 
     def share(self, name: str, folder: int) -> None:
-        """Make `name` one more link of the file that has its last part in the directory `folder`.
-        Raises OSError."""
+        """Hard-link `name` to the file with the same last part in the directory `folder`."""
         self._directories.trim()
         parts = self._place(name)
         parent = self._directories.open(parts[:-1])
@@ -204,7 +203,7 @@ class Extractor:
 
     # --- whiteouts --------------------------------------------------------------------------
 
-    def _whiteout(self, parts: Parts, name: str) -> None:
+    def _add_whiteout(self, parts: Parts, name: str) -> None:
         parent, last = self._directories.open(parts[:-1]), parts[-1]
         if last == OPAQUE_NAME:
             os.setxattr(parent, OPAQUE_XATTR, b"y")
@@ -228,6 +227,7 @@ class Extractor:
         return self._into + (strict_parts(name) if strict else clean_parts(name))
 
     def _make(self, parent: int, name: str, create: Callable[[], None]) -> None:
+        """Call `create`, and once more after removing a file that is in its way."""
         try:
             create()
         except FileExistsError:
@@ -242,8 +242,10 @@ class Extractor:
     def _set_attributes(
         self, descriptor: int, entry: Entry, found: os.stat_result | None = None
     ) -> None:
-        """Owner first: chown takes setuid bits and capabilities away. A new file (`found`) mostly
-        has the right ones: to look costs a tenth of setting them."""
+        """Set owner, mode and xattrs, in this order: chown clears setuid and capabilities.
+
+        Values that `found` shows to be right are skipped: looking costs a tenth of setting.
+        """
         owner = self._owner_of(entry)
         if found is None or (found.st_uid, found.st_gid) != owner:
             os.fchown(descriptor, *owner)

@@ -72,7 +72,7 @@ class Collector:
         return Collected(blobs, removed, snapshot_bytes + blob_bytes)
 
     def _mark(self) -> tuple[set[str], set[str]]:
-        """(snapshot keys, digests) that are referred to."""
+        """Return the snapshot keys and the digests that are referred to."""
         snapshots: set[str] = {*self._active(), *self._keep()}
         content: set[str] = {*self._keep_content(), *self._images.tops.reachable()}
         for image in self._images.list():
@@ -89,9 +89,9 @@ class Collector:
         kept: set[str] = set()
         for key, snapshot in everything.items():
             if key in marked or self._is_leased(snapshot):
-                kept.update(_lineage(snapshot, everything))
+                kept.update(_list_lineage(snapshot, everything))
         doomed = [snapshot for key, snapshot in everything.items() if key not in kept]
-        doomed.sort(key=lambda snapshot: len(_lineage(snapshot, everything)), reverse=True)
+        doomed.sort(key=lambda snapshot: len(_list_lineage(snapshot, everything)), reverse=True)
         gone: dict[str, Path] = {}
         emptying = []
         with ThreadPoolExecutor(_THREADS, "gc") as threads:  # starts none before there is work
@@ -136,8 +136,8 @@ def _remove_files(path: Path) -> None:
         remove_tree(path)
 
 
-def _lineage(snapshot: Snapshot, everything: Mapping[str, Snapshot]) -> list[str]:
-    """The keys of a snapshot and of all below it."""
+def _list_lineage(snapshot: Snapshot, everything: Mapping[str, Snapshot]) -> list[str]:
+    """Return the keys of a snapshot and of all below it."""
     found: list[str] = []
     following: Snapshot | None = snapshot
     while following is not None:

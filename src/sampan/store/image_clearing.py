@@ -28,7 +28,7 @@ RELEASE = (
 
 @dataclass(frozen=True, slots=True)
 class Cleared:
-    """What went of one image: names, in order, and perhaps the image."""
+    """The names that one image lost, in order, and whether it was removed."""
 
     names: Sequence[Reference]
     is_removed: bool
@@ -37,8 +37,10 @@ class Cleared:
 def clear_images(
     cursor: sqlite3.Cursor, identifiers: Iterable[Digest], *, untagged: bool
 ) -> list[Cleared]:
-    """`untagged`: only images without a tag. Ends before the first one with other platforms: the
-    answer is shorter then."""
+    """Remove images with their names, stopping before the first that has other platforms.
+
+    With `untagged`, images that have a tag are left alone.
+    """
     done = []
     for identifier in identifiers:
         if cursor.execute(_HAS_OTHER_PLATFORMS, (identifier,)).fetchone():
@@ -74,7 +76,7 @@ _Node = dict[Digest, "_Node"]
 
 
 class LayerTree:
-    """Which layers images have, base first."""
+    """The layer stacks of images, as a tree from the base up."""
 
     def __init__(self) -> None:
         self._root: _Node = {}
@@ -85,7 +87,7 @@ class LayerTree:
             node = node.setdefault(diff_id, {})
 
     def count_shared(self, diff_ids: Iterable[Digest]) -> int:
-        """How many of these, from the lowest on, one of the images has as well."""
+        """Count how many of these layers, from the lowest on, an added image has as well."""
         node, count = self._root, 0
         for diff_id in diff_ids:
             if diff_id not in node:

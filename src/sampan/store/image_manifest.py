@@ -7,7 +7,7 @@ from sampan.store.image_records import Image
 
 
 def find_manifest(content: ContentStore, image: Image) -> Manifest | None:
-    """None: there is none, or it isn't here any more. Blocks on the disk."""
+    """Return the image's stored manifest; None if it has none here. Blocks."""
     if image.manifest is None or not content.has(image.manifest.digest):
         return None
     data = content.read(image.manifest.digest)

@@ -39,7 +39,7 @@ class Image:
 
 @dataclass(frozen=True, slots=True)
 class Named:
-    """What a name means; `top`: what it was published as (tops.py), None if it never was."""
+    """An image with the manifest or index that it was published as (`top`, see tops.py)."""
 
     image: Image
     top: Digest | None = None
@@ -54,14 +54,14 @@ class LocalLayer:
 
 
 def top_layer(image: Image) -> LocalLayer | None:
-    """What the last entry of the history made; None if it changed no file."""
+    """Return the layer that the image's last step made; None if it changed no file."""
     if not image.layers or not image.spec.history or image.spec.history[-1].empty_layer:
         return None
     return LocalLayer(image.spec.rootfs.diff_ids[-1], image.layers[-1])
 
 
 def replace_layers(column: bytes, others: Mapping[Digest, Descriptor]) -> bytes:
-    """The column `layers` with other blobs."""
+    """Return the column `layers` with blobs replaced by their counterparts in `others`."""
     layers = msgspec.json.decode(column, type=tuple[Descriptor, ...])
     return msgspec.json.encode(tuple(others.get(layer.digest, layer) for layer in layers))
 

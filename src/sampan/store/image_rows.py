@@ -66,7 +66,7 @@ class ImageRows:
             id=identifier,
             spec=spec,
             manifest=manifest,
-            layers=tuple(map(self._newest, layers)),
+            layers=tuple(map(self._follow_replacement, layers)),
             chain_id=chains[-1] if chains else None,
             size_bytes=size_bytes,
             parent=parent,
@@ -96,23 +96,20 @@ class ImageRows:
         return found[0]
 
     def list(self) -> Images:
-        """Newest first."""
+        """Return all images, newest first."""
         return self._select("ORDER BY created_ns DESC, id", ())
 
     def identifiers(self) -> set[Digest]:
-        """Of all, without reading more."""
+        """Return the ids of all images, without reading their configs."""
         with self._database.reading() as cursor:
             return {identifier for (identifier,) in cursor.execute("SELECT id FROM images")}
 
     def count_shared_layers(self, spec: ImageSpec) -> int:
-        """How many of these layers, from the lowest on, an image that is here has as well.
-
-        Every removal asks: so nothing is read but the ids, and parsed configs.
-        """
+        """Count how many of these layers, from the lowest on, a stored image has as well."""
         own, most = spec.rootfs.diff_ids, 0
         for identifier in self.identifiers():
             with suppress(NotFound):  # removed just now
-                other = self._spec(identifier).rootfs.diff_ids
+                other = self._read_spec(identifier).rootfs.diff_ids
                 while own[: most + 1] == other[: most + 1] and most < len(own):
                     most += 1
             if most == len(own):
@@ -120,7 +117,7 @@ class ImageRows:
         return most
 
     def children(self, identifier: Digest) -> Images:
-        """Images built from this one."""
+        """Return the images that were built directly from this one."""
         return self._select("WHERE parent = ? ORDER BY created_ns", (identifier,))
 
     def find_parent(self, image: Image) -> Image | None:
@@ -140,7 +137,7 @@ class ImageRows:
             )
 
     def replace_blobs(self, others: Mapping[Digest, Descriptor]) -> None:
-        """Other blobs with the same layers, compressed, take the places of these in all images."""
+        """Replace layer blobs by their compressed counterparts in `others`, in all images."""
         self._replaced.update(others)
         with self._database.transaction() as cursor:
             for old in others:
@@ -152,8 +149,8 @@ class ImageRows:
                     [(replace_layers(layers, others), identifier) for identifier, layers in rows],
                 )
 
-    def _newest(self, layer: Descriptor) -> Descriptor:
-        """For who knew the image before its blobs were replaced."""
+    def _follow_replacement(self, layer: Descriptor) -> Descriptor:
+        """Return the blob that replaced this layer's, if the old one is gone."""
         other = self._replaced.get(layer.digest)
         return layer if other is None or self._content.has(layer.digest) else other
 
@@ -167,7 +164,7 @@ class ImageRows:
             self._specs.pop(identifier, None)
 
     def release(self, identifier: Digest) -> None:
-        """Note that users have removed the image, if others built on it are in the way."""
+        """Mark an image as removed by users if only images built on it keep it."""
         with self._database.transaction() as cursor:
             cursor.execute(RELEASE, (identifier,))
 
@@ -177,7 +174,7 @@ class ImageRows:
             cursor.execute(RECLAIM, (0, identifier))
 
     def clear(self, images: Sequence[Image], *, untagged: bool) -> Sequence[Cleared]:
-        """Remove these with their names, in one commit; image_clearing.py says which stay."""
+        """Remove images with their names in one commit; image_clearing.py says which stay."""
         with self._database.transaction() as cursor:
             done = clear_images(cursor, [image.id for image in images], untagged=untagged)
             if any(one.names or one.is_removed for one in done):
@@ -189,19 +186,19 @@ class ImageRows:
         return done
 
     def layer_tree(self) -> LayerTree:
-        """The layers of all images."""
+        """Return the layer stacks of all images."""
         tree = LayerTree()
         for identifier in self.identifiers():
             with suppress(NotFound):  # removed just now
-                tree.add(self._spec(identifier).rootfs.diff_ids)
+                tree.add(self._read_spec(identifier).rootfs.diff_ids)
         return tree
 
     def _select(self, rest: str, values: Sequence[object]) -> Images:
         with self._database.reading() as cursor:
             rows = cursor.execute(f"SELECT {COLUMNS} FROM images {rest}", values).fetchall()  # noqa: S608 - `rest` is ours
-        return [from_row(row, self._spec(row[0])) for row in rows]
+        return [from_row(row, self._read_spec(row[0])) for row in rows]
 
-    def _spec(self, identifier: Digest) -> ImageSpec:
+    def _read_spec(self, identifier: Digest) -> ImageSpec:
         with self._specs_lock:
             known = self._specs.get(identifier)
         if known is not None:

@@ -77,16 +77,15 @@ class ImageStore(ImageRows):
         known_as: Sequence[str] = (),
         by_user: bool = False,
     ) -> Image:
-        """These images, by their manifests' digests, are one image: `top` with its platforms.
+        """Record images, by manifest, as the platforms of `top`; return this machine's.
 
-        It gets the names `tags`, and registries know it by its digest in the repositories
-        `known_as`. Members that were here stay. Returns the one for this machine, which the names
-        mean where no platform is said. All documents must be in the content store, held by a lease.
+        `top` gets the names `tags`, and its digest is known in the repositories `known_as`. Earlier
+        members stay. All documents must be in the content store, held by a lease.
         """
         with self._publishing:
             known = {member.manifest: member.image for member in self.tops.members(top)}
             images = [self.get(identifier) for identifier in {**known, **members}.values()]
-            chosen = _for_this_machine(images)
+            chosen = _choose_for_host(images)
             with self._database.transaction() as cursor:
                 for identifier in members.values():
                     if not is_there(cursor, identifier):
@@ -97,10 +96,10 @@ class ImageStore(ImageRows):
         return self.get(chosen)
 
     def withdraw(self, top: Digest, image: Digest) -> None:
-        """One platform is no longer here as a part of `top`; another one is."""
+        """Remove one platform's image from `top`, which must have another."""
         with self._publishing:
             left = [member.image for member in self.tops.members(top) if member.image != image]
-            chosen = _for_this_machine([self.get(identifier) for identifier in left])
+            chosen = _choose_for_host([self.get(identifier) for identifier in left])
             with self._database.transaction() as cursor:
                 forget_member(cursor, top, image, chosen)
 
@@ -117,7 +116,7 @@ class ImageStore(ImageRows):
             cursor.execute(FORGET_UNNAMED)
 
     def references(self, identifier: Digest) -> References:
-        """Names of an image, sorted."""
+        """Return an image's tags, sorted."""
         with self._database.reading() as cursor:
             rows = cursor.execute(
                 "SELECT reference FROM image_refs WHERE image = ? ORDER BY reference",
@@ -132,7 +131,7 @@ class ImageStore(ImageRows):
             cursor.execute(_NOTE_DIGEST, (name, digest, identifier))
 
     def set_top(self, identifier: Digest, top: Digest, repository: str) -> None:
-        """An image that was made here has been published; it may be gone."""
+        """Record that an image made here was pushed as `top`; it may be gone by now."""
         with self._database.transaction() as cursor:
             cursor.execute(_NOTE_DIGEST, (repository, top, identifier))
             cursor.execute(
@@ -140,7 +139,7 @@ class ImageStore(ImageRows):
             )
 
     def digests(self, identifier: Digest) -> Texts:
-        """RepoDigests: "busybox@sha256:..."."""
+        """Return an image's RepoDigests, such as "busybox@sha256:..."."""
         with self._database.reading() as cursor:
             rows = cursor.execute(
                 "SELECT name, digest FROM image_digests WHERE image = ? ORDER BY name, digest",
@@ -149,7 +148,7 @@ class ImageStore(ImageRows):
         return [parse_reference(f"{name}@{digest}").familiar for name, digest in rows]
 
     def all_references(self) -> dict[Digest, References]:
-        """`references` of every image that has some, with one question."""
+        """Return the tags of all images, with one query."""
         with self._database.reading() as cursor:
             rows = cursor.execute(
                 "SELECT image, reference FROM image_refs ORDER BY reference"
@@ -160,7 +159,7 @@ class ImageStore(ImageRows):
         return found
 
     def all_digests(self) -> dict[Digest, References]:
-        """The same of `digests`."""
+        """Return the repository digests of all images, with one query."""
         with self._database.reading() as cursor:
             rows = cursor.execute(
                 "SELECT image, name, digest FROM image_digests ORDER BY name, digest"
@@ -173,12 +172,12 @@ class ImageStore(ImageRows):
     # --- lookup -----------------------------------------------------------------------------
 
     def find(self, reference: Reference) -> Image | None:
-        """By digest if the reference has one, else by name and tag (`latest` when missing)."""
+        """Find an image by the reference's digest, else by its tag (default `latest`)."""
         found = self.find_named(reference)
         return None if found is None else found.image
 
     def find_named(self, reference: Reference) -> Named | None:
-        """The same with what it was published as."""
+        """Find an image as `find` does, with the manifest or index it was published as."""
         if reference.digest is None:
             query = "SELECT image, top FROM image_refs WHERE reference = ?"
             values: Sequence[str] = (str(reference.with_default_tag()),)
@@ -190,20 +189,19 @@ class ImageStore(ImageRows):
         return Named(self.get(row[0]), row[1]) if row else None
 
     def resolve(self, text: str, platform: Platform | None = None) -> Image:
-        """What a user may say for an image: name, name@digest, id, an id's unique beginning, or the
-        digest of its manifest or index.
+        """Return the image for a name, name@digest, id, id prefix or manifest digest.
 
-        Raises NoSuchImage, PlatformMismatch, or InvalidReference when it could be none of these.
+        Raises NoSuchImage, PlatformMismatch, InvalidReference.
         """
         return self.resolve_named(text, platform).image
 
     def resolve_named(self, text: str, platform: Platform | None = None) -> Named:
-        """The same with what it was published as."""
+        """Resolve an image as `resolve` does, with the manifest or index it was published as."""
         found = self._resolve(text)
         return found if platform is None else self.for_platform(text, found, platform)
 
     def for_platform(self, text: str, found: Named, platform: Platform) -> Named:
-        """Raises PlatformMismatch, which tells of `text`."""
+        """Pick the best of an image's platforms. Raises PlatformMismatch, naming `text`."""
         images = [found.image, *self.companions(found)]
         place = best([image.spec.platform for image in images], platform)
         if place is None:
@@ -211,28 +209,28 @@ class ImageStore(ImageRows):
         return Named(images[place], found.top)
 
     def companions(self, found: Named) -> Images:
-        """The image for other platforms, as far as they are here."""
+        """Return the same image's other platforms that are here."""
         members = self.tops.members(found.top) if found.top is not None else []
         others = dict.fromkeys(member.image for member in members)
         return [self.get(identifier) for identifier in others if identifier != found.image.id]
 
     def all_meant(self, text: str) -> set[Digest]:
-        """The image for each platform that is here. Raises as `resolve`."""
+        """Return the ids of all local platforms of an image. Raises as `resolve` does."""
         found = self._resolve(text)
         return {found.image.id, *(image.id for image in self.companions(found))}
 
     def _resolve(self, text: str) -> Named:
-        identifier = _whole_id(text)
+        identifier = _parse_whole_id(text)
         if identifier is not None:
-            return self._by_id(identifier)
+            return self._resolve_id(identifier)
         reference = parse_reference(text)
-        found = self.find_named(reference) or self._by_prefix(text)
+        found = self.find_named(reference) or self._find_by_prefix(text)
         if found is None:
             raise NoSuchImage(reference.with_default_tag().familiar)
         return found
 
-    def _by_id(self, identifier: Digest) -> Named:
-        """Docker's ids are digests of manifests now, and clients show those of builds as ids."""
+    def _resolve_id(self, identifier: Digest) -> Named:
+        """Resolve an image id, or a manifest digest, which newer clients show as id."""
         try:
             return Named(self.get(identifier), self.tops.of_image(identifier))
         except NoSuchImage:
@@ -241,14 +239,14 @@ class ImageStore(ImageRows):
                 raise
             return Named(self.get(found[0]), found[1])
 
-    def _by_prefix(self, text: str) -> Named | None:
+    def _find_by_prefix(self, text: str) -> Named | None:
         match = _ID_PREFIX.fullmatch(text)
         if match is None:
             return None
-        found = self._ids_from(PREFIX + match[1])
-        return self._by_id(found[0]) if len(found) == 1 else None
+        found = self._list_ids_with_prefix(PREFIX + match[1])
+        return self._resolve_id(found[0]) if len(found) == 1 else None
 
-    def _ids_from(self, prefix: str) -> Digests:
+    def _list_ids_with_prefix(self, prefix: str) -> Digests:
         with self._database.reading() as cursor:
             rows: Iterable[tuple[Digest]] = cursor.execute(
                 "SELECT id FROM images WHERE id >= ? AND id < ? LIMIT 2", (prefix, prefix + "g")
@@ -256,12 +254,12 @@ class ImageStore(ImageRows):
         return [identifier for (identifier,) in rows]
 
 
-def _for_this_machine(images: Images) -> Digest:
+def _choose_for_host(images: Images) -> Digest:
     place = best([image.spec.platform for image in images], host_platform())
     return images[place or 0].id
 
 
-def _whole_id(text: str) -> Digest | None:
+def _parse_whole_id(text: str) -> Digest | None:
     if _WHOLE_ID.fullmatch(text):
         return Digest(PREFIX + text)
     try:

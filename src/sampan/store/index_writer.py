@@ -74,7 +74,10 @@ class IndexWriter:
         annotations: Mapping[str, str] | None = None,
         form: Form = DEFAULT_FORM,
     ) -> Descriptor:
-        """With the layers in that form."""
+        """Pack an image's layers in `form` and store a manifest of them.
+
+        Compressed blobs replace the plain ones in all images.
+        """
         own = self._images.get(image.id).layers
         packed: dict[Digest, Descriptor] = {}
         for layer in own:
@@ -110,8 +113,10 @@ class IndexWriter:
         is_oci: bool = True,
         as_artifacts: bool = False,
     ) -> Descriptor:
-        """The images in their order, then what is attested of them: `as_artifacts`, which refer to
-        their images by themselves, or in the form of images."""
+        """Store an index of the images, followed by their attestations.
+
+        With `as_artifacts` these name their images as subject; else they have the form of images.
+        """
         media_type = mediatypes.OCI_INDEX if is_oci else mediatypes.DOCKER_INDEX
         entries = [_entry(part) for part in parts]
         entries += [
@@ -134,8 +139,7 @@ class IndexWriter:
         tags: Sequence[Reference],
         known_as: Sequence[str] = (),
     ) -> Image:
-        """Give the names to all of it; the image for this machine. In the repositories `known_as`
-        it's known by its digest. Without a name it's only the images that stay."""
+        """Give the index its tags and repositories; return the image for this machine."""
         members = {part.manifest.digest: part.image.id for part in parts}
         return self._images.publish(
             top.digest, members, tags=tags, known_as=known_as, by_user=bool(tags)

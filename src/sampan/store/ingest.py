@@ -101,7 +101,7 @@ class _Pipe:
             self._changed.notify_all()
 
     def close(self) -> None:
-        """The reader is gone: what is written from now on is thrown away."""
+        """Drop all that is written from now on, as the reader is gone."""
         with self._changed:
             self._deaf = True
             self._chunks.clear()
@@ -176,13 +176,13 @@ class LayerIngest:
         self.abort()
 
     def write(self, chunk: Bytes) -> None:
-        """Waits while the threads are behind. Raises what made one of them fail."""
+        """Take the next chunk, waiting while the threads are behind. Raises their failure."""
         self._check()
         self._to_blob.write(chunk)
         self._to_tree.write(chunk)
 
     def try_write(self, chunk: Bytes) -> bool:
-        """As `write`, but never waits: False if it would have to (nothing was taken then)."""
+        """Take the next chunk if that needs no waiting; return whether it was taken."""
         self._check()
         if self._to_blob.full or self._to_tree.full:
             return False
@@ -193,9 +193,9 @@ class LayerIngest:
     def finish(
         self, expected: Digest | None = None, expected_size: int | None = None
     ) -> IngestedLayer:
-        """All bytes were written: commit the blob and hand the filled stage over.
+        """Commit the blob and hand the filled stage to the caller.
 
-        Raises WrongDigest, WrongSize, or what made the archive unreadable.
+        Raises WrongDigest, WrongSize, or the error that made the archive unreadable.
         """
         self._check()
         self._expected = (expected, expected_size)
@@ -224,14 +224,14 @@ class LayerIngest:
             self._snapshotter.drop_stage(self._stage)
 
     def suspend(self) -> None:
-        """As `discard`, but what came of the blob is kept: it can be gone on with."""
+        """Stop and drop the stage, but keep the blob's bytes for a later download."""
         self._suspended = True
         self._to_blob.end()
         self._threads[0].join()
         self.discard()
 
     def discard(self) -> None:
-        """As `abort`, and a stage that was handed over goes too: nobody got it."""
+        """Stop and drop the stage, even if `finish` has handed it over."""
         self._handed_over = False
         self.abort()
 

@@ -32,12 +32,12 @@ class Lease:
         self._snapshots: set[str] = set()
 
     def add_content(self, digest: Digest) -> None:
-        """Waits while gc removes something: on return it is kept, or isn't there."""
+        """Keep a blob from gc, if it still exists; waits while gc removes something."""
         with self._lock:
             self._content.add(digest)
 
     def add_snapshot(self, key: str) -> None:
-        """A snapshot's parents are kept with it once it exists; add them too before that."""
+        """Keep a snapshot from gc, and its parents once it exists."""
         with self._lock:
             self._snapshots.add(key)
 
@@ -75,7 +75,7 @@ class Leases:
 
     @contextmanager
     def collecting(self) -> Iterator[None]:
-        """For gc, around mark and sweep: leases that end meanwhile still count."""
+        """Let leases that end during the block count until its end. For gc."""
         with self.lock:
             self._collecting = True
         try:

@@ -1,4 +1,4 @@
-"""Which images an archive holds, in the words of manifest.json whatever it has instead.
+"""Lists the images of an archive as entries of manifest.json, whichever index it has.
 
 Archives of Docker and of the tools that copy it have manifest.json, OCI layouts index.json alone;
 those from before Docker 1.10 are load_v1.py's.
@@ -18,14 +18,14 @@ from sampan.store.oci_layout import InvalidArchive, SavedImage
 
 
 def list_images(parts: Parts) -> list[SavedImage] | None:
-    """None: there is no index of either kind. Raises InvalidArchive."""
+    """Return the archive's images; None if it has no index. Raises InvalidArchive."""
     if oci_layout.MANIFEST in parts.documents:
         return oci_layout.parse_saved(parts.documents[oci_layout.MANIFEST])
     if oci_layout.INDEX in parts.documents:
         index = parse_manifest(parts.documents[oci_layout.INDEX], skip_foreign=True)
         if not isinstance(index, Index):
             raise InvalidArchive(f"{oci_layout.INDEX} isn't an index")
-        return _merged(_from_descriptor(entry, parts) for entry in index.manifests)
+        return _merge_entries(_from_descriptor(entry, parts) for entry in index.manifests)
     return None
 
 
@@ -68,8 +68,8 @@ def _is_name(text: str) -> bool:
     return True
 
 
-def _merged(images: Iterator[SavedImage]) -> list[SavedImage]:
-    """One entry an image: an index has one for each name."""
+def _merge_entries(images: Iterator[SavedImage]) -> list[SavedImage]:
+    """Join the entries of each image, since an index has one for each name."""
     found: dict[str, SavedImage] = {}
     for image in images:
         known = found.get(image.Config)

@@ -43,7 +43,7 @@ LayerProgress = Callable[[str, int, int], None]  # name or digest, bytes so far,
 
 
 class KnownLayers:
-    """The images are looked through once, when first asked; `lease` keeps what is found."""
+    """Finds layers in the engine's images by diff id, so that an archive can omit them."""
 
     def __init__(self, images: ImageStore, content: ContentStore, lease: Lease) -> None:
         self._images = images
@@ -52,7 +52,7 @@ class KnownLayers:
         self._blobs: dict[Digest, Digest] | None = None
 
     def find(self, diff_id: Digest) -> Digest | None:
-        """The blob, compressed or not, that holds this layer here."""
+        """Return the local blob of a layer, compressed or not, and keep it from gc."""
         if self._blobs is None:
             self._blobs = {
                 diff_id: layer.digest
@@ -68,7 +68,7 @@ class KnownLayers:
 
 @dataclass(slots=True)
 class Parts:
-    """What was found in the archive so far, by member name; and for whom."""
+    """The members of an archive that were read so far, by name."""
 
     lease: Lease
     known_layers: KnownLayers
@@ -138,7 +138,7 @@ class MemberReader:
         reader.drain()
 
     def ingest_empty(self, parts: Parts) -> IngestedLayer:
-        """The layer of no bytes at all, which the oldest archives have."""
+        """Store the layer of zero bytes that the oldest archives have."""
         return self._ingest(iter(()), None, parts)
 
     def _take(self, name: str, entry: Entry, reader: TarReader, parts: Parts) -> None:
@@ -155,12 +155,14 @@ class MemberReader:
                 assert expected is not None
                 raise WrongDigest(expected=expected, found=sha256_of(data))
             parts.keep_document(name, data)
-        elif _is_layer(name, first) and not self._is_known(name, expected or _hint_of(name), parts):
-            pieces = _reported(first, reader, entry, name, parts.on_layer)
+        elif _is_layer(name, first) and not self._is_known(
+            name, expected or _guess_digest(name), parts
+        ):
+            pieces = _read_with_progress(first, reader, entry, name, parts.on_layer)
             parts.layers[name] = self._ingest(pieces, expected, parts)
 
     def _is_known(self, name: str, named: Digest | None, parts: Parts) -> bool:
-        """Whether the store has the layer already: then the archive's copy isn't read."""
+        """Return whether the store has a member's layer already, and note its blob if so."""
         if named is None:
             return False
         parts.lease.add_content(named)
@@ -183,12 +185,12 @@ class MemberReader:
 
 
 def make_key(name: str) -> str:
-    """Members and what points to them, as if the archive were unpacked in a root of its own."""
+    """Normalise a member's name, as if the archive were unpacked in a root of its own."""
     return "/".join(clean_parts(name))
 
 
 def digest_of(name: str) -> Digest | None:
-    """What a member's name promises about its bytes: blobs/sha256/<hex>, <hex>.json."""
+    """Return the digest that a name like blobs/sha256/<hex> or <hex>.json promises."""
     if name.startswith(oci_layout.BLOBS):
         return parse_digest(PREFIX + name.removeprefix(oci_layout.BLOBS))
     with suppress(InvalidDigest):
@@ -196,13 +198,13 @@ def digest_of(name: str) -> Digest | None:
     return None
 
 
-def _hint_of(name: str) -> Digest | None:
+def _guess_digest(name: str) -> Digest | None:
     match = _LAYER_NAME.fullmatch(posixpath.basename(name))
     return Digest(PREFIX + match[1]) if match else None
 
 
 def _read_beginning(reader: TarReader) -> Bytes:
-    """Enough to tell what it is, if there is as much; a long piece isn't copied."""
+    """Read enough of a member to recognise its kind."""
     first: Bytes = reader.read(CHUNK)
     while len(first) < BLOCK and (piece := reader.read(CHUNK)):
         first = bytes(first) + piece
@@ -210,12 +212,12 @@ def _read_beginning(reader: TarReader) -> Bytes:
 
 
 def _is_document(first: Bytes) -> bool:
-    """A tar may begin with a file named `{x`."""
+    """Return whether a member begins like JSON; a tar may begin with a file named `{x`."""
     return bytes(first[:1]) in {b"{", b"["} and bytes(first[_USTAR]) != b"ustar"
 
 
 def _is_layer(name: str, first: Bytes) -> bool:
-    """What calls itself a layer and isn't one fails while it is read, with the reason."""
+    """Return whether a member's name or first bytes are those of a layer."""
     return (
         name.startswith(oci_layout.BLOBS)
         or name.endswith(".tar")
@@ -225,7 +227,7 @@ def _is_layer(name: str, first: Bytes) -> bool:
     )
 
 
-def _reported(
+def _read_with_progress(
     first: Bytes, reader: TarReader, entry: Entry, name: str, on_layer: LayerProgress | None
 ) -> Iterator[Bytes]:
     piece, done = first, 0

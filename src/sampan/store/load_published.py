@@ -35,7 +35,7 @@ class PublishedImage:
 
 
 def list_published(parts: Parts) -> list[PublishedImage]:
-    """Each top once, with all its names. What can't be read as one is left out."""
+    """Return each manifest or index that index.json names and that has usable images."""
     data = parts.documents.get(oci_layout.INDEX)
     if data is None:
         return []
@@ -45,7 +45,7 @@ def list_published(parts: Parts) -> list[PublishedImage]:
     found: dict[Digest, PublishedImage] = {}
     for entry in entries:
         known = found.get(entry.digest)
-        names = (*(known.names if known else ()), *_names(entry))
+        names = (*(known.names if known else ()), *_read_names(entry))
         image = known or _collect(entry, parts)
         if image.images:
             found[entry.digest] = replace(image, names=names)
@@ -64,7 +64,7 @@ def _add_names(image: PublishedImage, listed: list[tuple[str, SavedImage]]) -> P
     return replace(image, names=tuple(dict.fromkeys(names)))
 
 
-def _names(entry: Descriptor) -> Iterator[Reference]:
+def _read_names(entry: Descriptor) -> Iterator[Reference]:
     told = entry.annotations or {}
     text = told.get(oci_layout.NAME_ANNOTATION, "") or told.get(oci_layout.REF_ANNOTATION, "")
     if "/" in text or ":" in text:  # a tag alone names nothing
@@ -97,11 +97,11 @@ def _collect(top: Descriptor, parts: Parts) -> PublishedImage:
                 Layers=tuple(blob_path(layer.digest) for layer in document.layers),
             )
     configs = frozenset(saved.Config for saved in images.values())
-    return PublishedImage(top, (), _wanted(images, parts), configs, documents)
+    return PublishedImage(top, (), _select_platforms(images, parts), configs, documents)
 
 
 def _is_image(document: Manifest, parts: Parts) -> bool:
-    """Whole, and for Linux."""
+    """Return whether a manifest is of a Linux image whose config and layers are available."""
     config = parts.documents.get(blob_path(document.config.digest))
     if config is None or document.config.mediaType not in mediatypes.CONFIGS:
         return False
@@ -115,12 +115,13 @@ def _is_image(document: Manifest, parts: Parts) -> bool:
 
 
 def _is_of_archive(document: Manifest, parts: Parts) -> bool:
+    """Return whether `docker save` wrote this manifest for the archive alone."""
     plain = any(layer.mediaType in mediatypes.PLAIN_LAYERS for layer in document.layers)
     return oci_layout.MANIFEST in parts.documents and (plain or not document.layers)
 
 
-def _wanted(images: dict[Digest, SavedImage], parts: Parts) -> dict[Digest, SavedImage]:
-    """Those for the platforms that were asked for; none: all."""
+def _select_platforms(images: dict[Digest, SavedImage], parts: Parts) -> dict[Digest, SavedImage]:
+    """Return the images for the requested platforms; all if none was requested."""
     if not parts.platforms or not images:
         return images
     offered = [_platform(saved, parts) for saved in images.values()]

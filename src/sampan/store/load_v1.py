@@ -33,7 +33,7 @@ class _Command(msgspec.Struct, frozen=True):
 
 
 class _Config(msgspec.Struct, frozen=True):
-    """What of an old config is looked at."""
+    """The members of an old config that the conversion reads."""
 
     parent: str | None = None
     created: str | None = None
@@ -52,7 +52,7 @@ class _Line(msgspec.Struct, frozen=True):
 
 
 def convert_images(parts: Parts, diff_id_of: DiffIdOf) -> list[SavedImage]:
-    """Parents first; their new configs are put among the documents. Raises InvalidArchive."""
+    """Convert old images, parents first, adding their new configs to `parts`."""
     old = {
         name.removesuffix(_CONFIG): data
         for name, data in parts.documents.items()
@@ -86,7 +86,7 @@ def convert_images(parts: Parts, diff_id_of: DiffIdOf) -> list[SavedImage]:
 
 
 def _order(configs: dict[str, _Config]) -> list[str]:
-    """Parents before their children."""
+    """Sort image ids, parents before their children."""
     found: dict[str, None] = {}
     for start in configs:
         line: dict[str, None] = {}
@@ -101,7 +101,7 @@ def _order(configs: dict[str, _Config]) -> list[str]:
 
 
 def _make_entry(config: _Config) -> dict[str, str]:
-    """What the history says of this layer."""
+    """Return the history entry of an old image's layer."""
     command = (config.container_config or _Command()).Cmd or ""
     entry = {
         "created": config.created,

@@ -1,4 +1,4 @@
-"""What may not be in an archive, and the names of what may.
+"""The rules for names of archive members, and the errors of extraction.
 
 Messages have the form of Docker's: the call that fails, with the path seen from the tree's root.
 """
@@ -54,7 +54,7 @@ def is_full(error: OSError) -> bool:
 
 
 def explained(error: OSError, name: str) -> Exception:
-    """What an OSError means for the member that was being extracted."""
+    """Turn an OSError of extracting a member into BadEntry or NoSpace, where it is one."""
     if error.errno in _BAD_NAMES | _BAD_FACTS:
         return BadEntry("open", name, os.strerror(error.errno).lower())
     if is_full(error):
@@ -63,22 +63,19 @@ def explained(error: OSError, name: str) -> Exception:
 
 
 def clean_parts(name: str) -> Parts:
-    """The components of a member's name; ".." is taken lexically and stops at the root.
-
-    So Docker takes the names of layers, contexts and archives for ADD: as if chrooted.
-    """
-    return _parts(name)[0]
+    """Split a member's name into components; ".." is lexical and stops at the root."""
+    return _split(name)[0]
 
 
 def strict_parts(name: str) -> Parts:
-    """The same, but raises EscapingEntry for a name that climbs above the root."""
-    parts, climbs = _parts(name)
+    """Split a member's name into components; raise EscapingEntry if it climbs out."""
+    parts, climbs = _split(name)
     if climbs:
         raise EscapingEntry(name)
     return parts
 
 
-def _parts(name: str) -> tuple[Parts, bool]:
+def _split(name: str) -> tuple[Parts, bool]:
     parts: list[str] = []
     climbs = False
     for part in name.split("/"):

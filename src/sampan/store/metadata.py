@@ -40,7 +40,10 @@ class _Write:
 
 
 class SharedCommits:
-    """`transaction` as in `metadata.Database`. From any thread."""
+    """Commits the writes of several threads together, so that they share one sync.
+
+    The first of the threads that waited for a commit commits for all; each gets its own error.
+    """
 
     def __init__(self, transaction: Callable[[], AbstractContextManager[sqlite3.Cursor]]) -> None:
         self._transaction = transaction
@@ -98,12 +101,10 @@ class Database:
 
     @contextmanager
     def transaction(self, *, durable: bool = True) -> Iterator[sqlite3.Cursor]:
-        """All statements or none; durable when the block has ended.
+        """Run statements in one transaction, which is durable when the block has ended.
 
-        If not `durable` it survives the end of the process, however that comes, but a power cut
-        only once a durable one has ended: the log is synced as a whole, in the order of commits.
-
-        Raises Internal when the file can't be written (disk full).
+        If not `durable` it survives the process, but a power cut only after a later durable one.
+        Raises Internal if the file can't be written (disk full).
         """
         with self._lock, self._syncing(durable):
             cursor = self._connection.cursor()
@@ -128,7 +129,7 @@ class Database:
 
     @contextmanager
     def _syncing(self, durable: bool) -> Iterator[None]:
-        """NORMAL syncs the log before its pages go into the file, and not at each commit."""
+        """Turn off the sync at each commit for the block, unless `durable`."""
         if durable:
             yield
             return
@@ -140,7 +141,7 @@ class Database:
 
     @contextmanager
     def reading(self) -> Iterator[sqlite3.Cursor]:
-        """One consistent look, without a commit."""
+        """Yield a cursor that sees one consistent state, without waiting for writers."""
         with self._reading:
             cursor = self._reader.cursor()
             try:
@@ -169,12 +170,12 @@ class Documents:
         self.put_many({identifier: body})
 
     def put_unsynced(self, identifier: str, body: bytes) -> None:
-        """The same, durable with the next one that is: see `Database.transaction`."""
+        """Create or replace a document; it is durable after the next durable write."""
         with self._database.transaction(durable=False) as cursor:
             cursor.execute(_PUT, (self._kind, identifier, body))
 
     def put_many(self, bodies: Mapping[str, bytes]) -> None:
-        """All or none."""
+        """Create or replace documents, all or none."""
         rows = [(self._kind, identifier, body) for identifier, body in bodies.items()]
         self._database.shared.write(_PUT, rows)
 
@@ -190,16 +191,16 @@ class Documents:
         return body
 
     def remove(self, identifier: str) -> None:
-        """Idempotent."""
+        """Delete a document if it exists."""
         self.remove_many([identifier])
 
     def remove_many(self, identifiers: Iterable[str]) -> None:
-        """All or none. Idempotent."""
+        """Delete those of the documents that exist, all or none."""
         statement = "DELETE FROM documents WHERE kind = ? AND id = ?"
         self._database.shared.write(statement, [(self._kind, one) for one in identifiers])
 
     def identifiers(self, prefix: str) -> list[str]:
-        """Ids that begin with `prefix`, without reading any body."""
+        """Return the ids that begin with `prefix`, without reading any body."""
         with self._database.reading() as cursor:
             rows = cursor.execute(
                 "SELECT id FROM documents WHERE kind = ? AND id >= ? AND id < ?",
@@ -208,7 +209,7 @@ class Documents:
         return [identifier for (identifier,) in rows]
 
     def all(self) -> list[tuple[str, bytes]]:
-        """Ids and bodies, by id."""
+        """Return all ids and bodies, sorted by id."""
         with self._database.reading() as cursor:
             return cursor.execute(
                 "SELECT id, body FROM documents WHERE kind = ? ORDER BY id", (self._kind,)

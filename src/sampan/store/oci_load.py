@@ -112,7 +112,7 @@ class ImageLoader:
             return whole + loaded
 
     def _list(self, parts: Parts, published: Sequence[PublishedImage]) -> list[SavedImage]:
-        """What isn't among the published ones."""
+        """Return the archive's images that aren't among the published ones."""
         if published and oci_layout.MANIFEST not in parts.documents:
             return []
         done = {config for one in published for config in one.configs}
@@ -121,14 +121,14 @@ class ImageLoader:
     def _list_all(self, parts: Parts) -> list[SavedImage]:
         found = load_index.list_images(parts)
         if found is None and oci_layout.REPOSITORIES in parts.documents:
-            found = convert_images(parts, lambda name: self._diff_id(name, parts))
+            found = convert_images(parts, lambda name: self._get_diff_id(name, parts))
         if found is None:
             raise InvalidArchive(f"neither {oci_layout.MANIFEST} nor {oci_layout.INDEX} is in it")
         oci_layout.check_count(len(found))
         return found
 
-    def _diff_id(self, name: str, parts: Parts) -> Digest:
-        """Of a layer whose image doesn't say it."""
+    def _get_diff_id(self, name: str, parts: Parts) -> Digest:
+        """Return the diff id of a member, for old configs that don't list it."""
         name = parts.resolve(name)
         if name in parts.layers:
             return parts.layers[name].diff_id
@@ -172,7 +172,7 @@ class ImageLoader:
         wanted = parts.platforms
         if wanted and not any(serves(spec.platform, one) for one in wanted):
             raise OtherPlatform(wanted=wanted[0], found=spec.platform)
-        layers = self._layers(saved.Layers or (), spec.rootfs.diff_ids, parts)
+        layers = self._resolve_layers(saved.Layers or (), spec.rootfs.diff_ids, parts)
         parts.lease.add_content(sha256_of(config))
         usage = self._unpacker.ensure_unpacked(
             spec.rootfs.diff_ids, layers, lease=parts.lease, staged=parts.staged
@@ -180,7 +180,7 @@ class ImageLoader:
         return self._images.add(config, layers, size_bytes=usage.size_bytes)
 
     def _link_parents(self, listed: Sequence[SavedImage], loaded: Sequence[Loaded]) -> None:
-        """Only among images that came together, and where the history bears it out."""
+        """Record the parents that came in the same archive and that the histories confirm."""
         images = {one.image.id: one.image for one in loaded}
         for saved, one in zip(listed, loaded, strict=True):
             parent = images.get(Digest(saved.Parent)) if saved.Parent else None
@@ -189,18 +189,18 @@ class ImageLoader:
 
     # --- layers -----------------------------------------------------------------------------
 
-    def _layers(
+    def _resolve_layers(
         self, names: Sequence[str], diff_ids: Sequence[Digest], parts: Parts
     ) -> list[Descriptor]:
         check_depth(len(names))
         if len(names) != len(diff_ids):
             raise LengthMismatch(layers=len(names), diff_ids=len(diff_ids))
         return [
-            self._layer(index, parts.resolve(name), diff_id, parts)
+            self._resolve_layer(index, parts.resolve(name), diff_id, parts)
             for index, (name, diff_id) in enumerate(zip(names, diff_ids, strict=True))
         ]
 
-    def _layer(self, index: int, name: str, diff_id: Digest, parts: Parts) -> Descriptor:
+    def _resolve_layer(self, index: int, name: str, diff_id: Digest, parts: Parts) -> Descriptor:
         layer = parts.layers.get(name)
         if layer is None and name in parts.empty and diff_id == _NO_BYTES:
             layer = self._members.ingest_empty(parts)

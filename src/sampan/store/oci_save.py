@@ -71,7 +71,7 @@ class _Archive:
         for image, references in images:
             manifest = self._add_image(image)
             index += _index_entries(manifest, references)
-            saved.append(_saved_image(image, self._layers(image), references, there))
+            saved.append(_saved_image(image, self._describe_layers(image), references, there))
             _add_names(repositories, image, references)
         document = manifests.Index(mediaType=mediatypes.OCI_INDEX, manifests=tuple(index))
         self._add(oci_layout.INDEX, manifests.encode(document))
@@ -81,7 +81,7 @@ class _Archive:
         self._writer.finish()
 
     def _add_copy(self, copy: PublishedCopy) -> None:
-        """Blob by blob."""
+        """Write the blobs of a published image as they are."""
         mtime_ns = max(copy.image.created_ns, 0) // _NANOS * _NANOS
         for digest in copy.blobs:
             name = oci_layout.blob_path(digest)
@@ -95,7 +95,7 @@ class _Archive:
             self._add_link(diff_id, oci_layout.blob_path(layer.digest))
 
     def _add_image(self, image: Image) -> Descriptor:
-        """Config, layers and a manifest that fits them."""
+        """Write an image's config, its plain layers and a manifest of them."""
         config = self._content.read(image.id)
         mtime_ns = max(image.created_ns, 0) // _NANOS * _NANOS
         self._add(oci_layout.blob_path(image.id), config, mtime_ns)
@@ -105,7 +105,7 @@ class _Archive:
         document = manifests.Manifest(
             mediaType=mediatypes.OCI_MANIFEST,
             config=Descriptor(mediaType=mediatypes.OCI_CONFIG, digest=image.id, size=len(config)),
-            layers=tuple(self._layers(image)),
+            layers=tuple(self._describe_layers(image)),
             annotations=msgspec.UNSET if known is None else known.annotations,
         )
         data = manifests.encode(document)
@@ -113,7 +113,7 @@ class _Archive:
         self._add(oci_layout.blob_path(digest), data, mtime_ns)
         return Descriptor(mediaType=mediatypes.OCI_MANIFEST, digest=digest, size=len(data))
 
-    def _layers(self, image: Image) -> list[Descriptor]:
+    def _describe_layers(self, image: Image) -> list[Descriptor]:
         return [
             Descriptor(mediaType=mediatypes.OCI_LAYER, digest=diff_id, size=self._sizes[diff_id])
             for diff_id in image.spec.rootfs.diff_ids
@@ -124,7 +124,7 @@ class _Archive:
         if name in self._written:
             return
         self._written.add(name)
-        size = self._plain_size(layer)
+        size = self._measure_plain(layer)
         self._sizes[diff_id] = size
         entry = Entry(name=name, mode=0o444, size_bytes=size, mtime_ns=mtime_ns)
         with self._content.open(layer.digest) as blob:
@@ -133,8 +133,7 @@ class _Archive:
         self._add_link(diff_id, name)
 
     def _add_link(self, diff_id: Digest, name: str) -> None:
-        """Readers that go by the version look for <layer>/layer.tar in archives of engines before
-        25."""
+        """Write <layer>/layer.tar as a symlink, for readers that expect an engine before 25."""
         folder = encoded(diff_id)
         if folder in self._written:
             return
@@ -144,7 +143,7 @@ class _Archive:
             Entry(name=f"{folder}/layer.tar", kind=Kind.SYMLINK, mode=0o777, link=f"../{name}")
         )
 
-    def _plain_size(self, layer: Descriptor) -> int:
+    def _measure_plain(self, layer: Descriptor) -> int:
         with self._content.open(layer.digest) as blob:
             compression, plain = decompressed(blob)
             if compression is Compression.PLAIN:
@@ -181,7 +180,7 @@ class _Exactly:
 def _add_names(
     repositories: dict[str, dict[str, str]], image: Image, references: Sequence[Reference]
 ) -> None:
-    """With the uppermost layer, as in engines since 25."""
+    """Add an image's tags to `repositories`, each with the uppermost layer."""
     top = image.spec.rootfs.diff_ids[-1:] or (image.id,)
     for reference in references:
         names = repositories.setdefault(reference.familiar_name, {})

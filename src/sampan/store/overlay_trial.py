@@ -1,4 +1,4 @@
-"""Whether a folder's file system can hold layers: one small overlay mount tells.
+"""Tests with one small overlay mount whether a folder's file system can hold layers.
 
 Overlay itself can't, nor can some network file systems. An engine in a container meets this when
 its data root has no volume.
@@ -25,7 +25,7 @@ class UnfitFolder(Unsupported):
 
 
 def end_trial(folder: Path) -> None:
-    """A daemon that was killed may have left the mount, with which nobody can remove `folder`."""
+    """Unmount a trial mount that a killed daemon left in `folder`."""
     if folder.name.startswith(_PREFIX):
         unmount_below(folder)
 
@@ -37,7 +37,10 @@ def try_overlay(
     seen_at: Path | None = None,
     owner: tuple[int, int] | None = None,
 ) -> None:
-    """Raises UnfitFolder. Leaves nothing. `seen_at`: where `root` is mounted for `owner`."""
+    """Mount and remove an overlay in `root`. Raises UnfitFolder.
+
+    `seen_at` is where `root` is mounted for `owner`.
+    """
     with tempfile.TemporaryDirectory(dir=root, prefix=_PREFIX) as folder:
         names = ("l", "u", "w", "t")
         for name in names:

@@ -1,4 +1,4 @@
-"""What an archive gets of an image that was published: all of it that is here, as it is.
+"""Selects the blobs of a published image for `save`: all that are here, unchanged.
 
 Layers stay compressed then: nothing is read twice, and the digests are those of the registry.
 """
@@ -29,7 +29,7 @@ class PublishedCopy:
 def find_copy(
     images: ImageStore, content: ContentStore, found: Named, references: Sequence[Reference]
 ) -> PublishedCopy | None:
-    """None: it never was published, or a layer is here with another compression. Blocks."""
+    """Return the blobs of a published image; None if it has no manifest or lacks a layer's blob."""
     tops = images.tops
     top = None if found.top is None else tops.descriptor(found.top)
     manifest = None if top is None else tops.document(tops.manifest_of(found) or top.digest)

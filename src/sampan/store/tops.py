@@ -1,12 +1,9 @@
-"""What an image was published as: its top, the manifest or index that a registry's tag names.
+"""Tops: the manifest or index that an image was published as, which a registry's tag names.
 
-A name remembers the digest of its top, and the content store has the very bytes, so that a copy of
-the image has the same digest; signatures, attestations and pins go by that. An index offers several
-platforms: those that are here are the top's members, images of their own that share its names.
-A top that no name and no digest refers to is kept as long as its images have no newer one.
-
-What a top refers to is read from the documents themselves. They never change: what they name is
-kept in memory.
+A name remembers the digest of its top, and the content store has the very bytes, so a copy of the
+image has the same digest; signatures, attestations and pins depend on that. The platforms of an
+index that are here are the top's members: images of their own that share its names. A top without
+name and digest is kept as long as its images have no newer one.
 """
 
 import sqlite3
@@ -58,14 +55,14 @@ class Tops:
         self._links: dict[Digest, _Links] = {}
 
     def document(self, digest: Digest) -> Manifest | Index | None:
-        """None: it isn't here."""
+        """Read a manifest or index; return None if it isn't here."""
         try:
             return parse_manifest(self._content.read(digest), skip_foreign=True)
         except NotFound:
             return None
 
     def descriptor(self, digest: Digest) -> Descriptor | None:
-        """Of a manifest or index that is here."""
+        """Describe a manifest or index; return None if it isn't here."""
         document = self.document(digest)
         if document is None:
             return None
@@ -77,7 +74,7 @@ class Tops:
         )
 
     def members(self, top: Digest) -> list[Member]:
-        """In the order in which they came here."""
+        """Return the local images of a top, in the order of their arrival."""
         with self._database.reading() as cursor:
             rows = cursor.execute(
                 "SELECT manifest, image FROM image_members WHERE top = ? ORDER BY rowid", (top,)
@@ -85,8 +82,7 @@ class Tops:
         return [Member(manifest, image) for manifest, image in rows]
 
     def of_image(self, image: Digest) -> Digest | None:
-        """What is meant by its id: the top whose names mean this image on this machine, else the
-        image's own manifest."""
+        """Return the top whose names mean this image, else the image's own manifest."""
         queries = (
             "SELECT top FROM image_refs WHERE image = ? AND top IS NOT NULL ORDER BY reference",
             "SELECT digest FROM image_digests WHERE image = ? ORDER BY rowid DESC",
@@ -97,8 +93,7 @@ class Tops:
             return next((row[0] for row in rows if row), None)
 
     def find_published(self, digest: Digest) -> tuple[Digest, Digest] | None:
-        """The image that a manifest or index means on this machine, and what it was published as:
-        the digest itself."""
+        """Return the image that a manifest or index means on this machine, and that digest."""
         with self._database.reading() as cursor:
             row = cursor.execute(
                 "SELECT image FROM image_members WHERE top = ?1 AND chosen"
@@ -109,7 +104,7 @@ class Tops:
         return (row[0], digest) if row else None
 
     def names(self, image: Digest) -> list[Reference]:
-        """Of an image, and of what it is one platform of."""
+        """Return the tags of an image and of the indexes that it is a platform of."""
         with self._database.reading() as cursor:
             rows = cursor.execute(
                 "SELECT reference FROM image_refs WHERE image = ?1 OR top IN"
@@ -119,12 +114,12 @@ class Tops:
         return [parse_reference(text) for (text,) in rows]
 
     def manifest_of(self, found: Named) -> Digest | None:
-        """The manifest of just this image."""
+        """Return the digest of this one platform's manifest."""
         members = self.members(found.top) if found.top is not None else []
         return next((one.manifest for one in members if one.image == found.image.id), found.top)
 
     def repositories(self, top: Digest) -> list[Reference]:
-        """Where registries have it, or had it."""
+        """Return the references under which registries have or had the top, newest first."""
         with self._database.reading() as cursor:
             rows = cursor.execute(
                 "SELECT name FROM image_digests WHERE digest = ? ORDER BY rowid DESC", (top,)
@@ -132,7 +127,7 @@ class Tops:
         return [parse_reference(name).with_digest(top) for (name,) in rows]
 
     def companions(self) -> set[Digest]:
-        """Images that are only there as another platform of one that is shown."""
+        """Return the images that exist only as another platform of a listed image."""
         with self._database.reading() as cursor:
             rows = cursor.execute(
                 "SELECT other.image FROM image_members AS shown JOIN image_members AS other"
@@ -143,7 +138,7 @@ class Tops:
         return {image for (image,) in rows}
 
     def others(self) -> dict[Digest, set[Digest]]:
-        """For each image that is shown, those for other platforms that go with it."""
+        """Map each listed image to the images of its other platforms."""
         with self._database.reading() as cursor:
             rows = cursor.execute(
                 "SELECT shown.image, other.image FROM image_members AS shown JOIN image_members"
@@ -155,7 +150,7 @@ class Tops:
         return found
 
     def reachable(self) -> Iterator[Digest]:
-        """All that the tops refer to, with themselves, be it here or not."""
+        """Yield all tops and the digests that they refer to, stored here or not."""
         with self._database.reading() as cursor:
             rows = cursor.execute(
                 "SELECT top FROM image_refs WHERE top IS NOT NULL"
@@ -164,21 +159,21 @@ class Tops:
         return self.walk(top for (top,) in rows)
 
     def walk(self, start: Iterable[Digest]) -> Iterator[Digest]:
-        """Manifests, indexes and blobs, each once."""
+        """Yield these documents and the manifests and blobs that they refer to, each once."""
         seen: set[Digest] = set()
         pending = list(start)
         while pending:
             digest = pending.pop()
             if digest in seen:
                 continue
-            links = self._linked(digest)
+            links = self._read_links(digest)
             pending += links.documents
             for found in (digest, *links.blobs):
                 if found not in seen:
                     seen.add(found)
                     yield found
 
-    def _linked(self, digest: Digest) -> _Links:
+    def _read_links(self, digest: Digest) -> _Links:
         known = self._links.get(digest)
         if known is None:
             try:
@@ -202,7 +197,7 @@ def _links_of(document: Manifest | Index) -> _Links:
 
 
 def forget_member(cursor: sqlite3.Cursor, top: Digest, image: Digest, chosen: Digest) -> None:
-    """An image leaves its top, whose names mean `chosen` now."""
+    """Remove an image from its top, whose names mean `chosen` from now on."""
     cursor.execute("DELETE FROM image_members WHERE top = ? AND image = ?", (top, image))
     _choose(cursor, top, chosen)
 
@@ -220,7 +215,7 @@ def write_top(
     tags: Iterable[Reference],
     known_as: Iterable[str],
 ) -> None:
-    """In one transaction: members (images by manifest) and names, all of which mean `chosen`."""
+    """Write a top's members (images by manifest) and names, which all mean `chosen`."""
     cursor.executemany(
         "INSERT INTO image_members VALUES (?, ?, ?, 0)"
         " ON CONFLICT (top, manifest) DO UPDATE SET image = excluded.image",
@@ -239,7 +234,7 @@ def write_top(
 
 
 def _choose(cursor: sqlite3.Cursor, top: Digest, image: Digest) -> None:
-    """What names of the top mean from now on."""
+    """Point all names of a top at one of its images."""
     cursor.execute("UPDATE image_members SET chosen = image = ? WHERE top = ?", (image, top))
     cursor.execute("UPDATE image_refs SET image = ? WHERE top = ?", (image, top))
     cursor.execute("UPDATE image_digests SET image = ? WHERE digest = ?", (image, top))

@@ -47,10 +47,10 @@ class Unpacker:
         lease: Lease,
         staged: MutableMapping[Digest, IngestedLayer] | None = None,
     ) -> Usage:
-        """Make sure that every layer of the stack is a committed snapshot; its total usage.
+        """Extract and commit the missing layers of a stack; return its total size.
 
-        `staged` has layers that were extracted on arrival, by diff id. Those used are taken out
-        of it; the others stay the caller's to drop.
+        `staged` has layers that were extracted on arrival, by diff id. The used ones are taken out
+        of it; the caller drops the others.
         """
         if len(diff_ids) != len(layers):
             raise LayersMismatch(diff_ids=len(diff_ids), layers=len(layers))
@@ -59,7 +59,7 @@ class Unpacker:
         chain = chain_ids(diff_ids)
         for name in chain:
             lease.add_snapshot(name)
-        first = self._first_missing(chain)
+        first = self._find_first_missing(chain)
         if first < len(chain):
             with self._locks_lock:
                 lock = self._locks.setdefault(chain[first], threading.Lock())
@@ -67,8 +67,8 @@ class Unpacker:
                 self._unpack_missing(diff_ids, layers, {} if staged is None else staged)
         return self._snapshotter.chain_usage(chain[-1])
 
-    def _first_missing(self, chain: Sequence[ChainId]) -> int:
-        """Parents exist as long as their children do, so what is missing is the upper part."""
+    def _find_first_missing(self, chain: Sequence[ChainId]) -> int:
+        """Return the index of the lowest missing layer; all above it are missing too."""
         for index in range(len(chain), 0, -1):
             if self._snapshotter.exists(chain[index - 1]):
                 return index
@@ -81,7 +81,7 @@ class Unpacker:
         staged: MutableMapping[Digest, IngestedLayer],
     ) -> None:
         chain = chain_ids(diff_ids)
-        first = self._first_missing(chain)
+        first = self._find_first_missing(chain)
         ready: dict[int, StagedLayer] = {}
         own: list[StagedLayer] = []
 

@@ -30,7 +30,7 @@ FOLDER = ".moving"
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """`placed_ns`: since when it is the volume's content; 0 while it waits for that."""
+    """A received copy; `placed_ns` is when it became the volume's content, 0 until then."""
 
     mark: str
     placed_ns: int = 0
@@ -43,7 +43,6 @@ class _Sent(msgspec.Struct, frozen=True, kw_only=True):
 
 class Copies:
     def __init__(self, root: Path, volumes: VolumeStore) -> None:
-        """`root` is that of the volumes."""
         self._root = root / FOLDER
         self._volumes = volumes
 
@@ -54,7 +53,7 @@ class Copies:
         return self._folder(name).is_dir()
 
     def note(self, name: str) -> None:
-        """The volume is one of those that move."""
+        """Mark a volume as one that moves between nodes."""
         self._folder(name).mkdir(parents=True, exist_ok=True, mode=0o700)
 
     def find(self, name: str) -> Copy | None:
@@ -65,24 +64,27 @@ class Copies:
         return msgspec.json.decode(body, type=Copy)
 
     def is_empty(self, name: str) -> bool:
-        """Whether this node has nothing in a volume of that name."""
+        """Return whether this node has no files in a volume of that name."""
         data = self._volumes.mountpoint(name)
         return not data.is_dir() or not any(data.iterdir())
 
     # --- what comes -------------------------------------------------------------------------------
 
     def base(self, name: str) -> str:
-        """The mark of a copy that the next one can begin with; "" for none."""
+        """Return the mark of the local copy that the next one can build on; "" for none."""
         found = self.find(name)
         if found is None:
             return ""
         if not found.placed_ns:
             return found.mark if (self._folder(name) / found.mark).is_dir() else ""
         data = self._volumes.mountpoint(name)
-        return found.mark if data.is_dir() and not _changed_since(data, found.placed_ns) else ""
+        return found.mark if data.is_dir() and not _has_changed_since(data, found.placed_ns) else ""
 
     def receive(self, name: str, mark: str, base: str, source: Readable) -> None:
-        """Take in a copy. Raises DataLoss, InvalidArgument, OSError; then all is as before."""
+        """Receive the copy `mark`, sharing unchanged files with the copy `base`.
+
+        Raises DataLoss, InvalidArgument, OSError; then everything is as before.
+        """
         self.note(name)
         folder, found = self._folder(name), self.find(name)
         self._clean(name, found)
@@ -102,7 +104,7 @@ class Copies:
         self._clean(name, self.find(name))
 
     def put_in_place(self, name: str) -> None:
-        """The copy that came last becomes the volume's content. Idempotent."""
+        """Make the last received copy the volume's content. Idempotent."""
         found = self.find(name)
         if found is None or found.placed_ns:
             return
@@ -112,32 +114,33 @@ class Copies:
         self._keep(name, Copy(mark=found.mark, placed_ns=gotime.now_ns()))
 
     def drop_copy(self, name: str) -> None:
-        """One that isn't needed any more; the volume stays."""
+        """Delete the received copy; the volume stays."""
         (self._folder(name) / "copy.json").unlink(missing_ok=True)
         if self.knows(name):
             self._clean(name, None)
 
     def forget(self, name: str) -> None:
-        """It doesn't move any more; the volume stays."""
+        """Delete all copies and notes of a volume that no longer moves; the volume stays."""
         if self.knows(name):
             remove_tree(self._folder(name))
 
     # --- what goes --------------------------------------------------------------------------------
 
     def send(self, name: str, node: str, mark: str, base: str, out: Writable) -> int:
-        """Write the volume's content for that node, which has the pass `base`; bytes of files."""
+        """Write the changes since `base` for a node; return the bytes of the files sent."""
         self.note(name)
         record = self._folder(name) / f"sent-{node}"
-        leaving = Departure(self._volumes.mountpoint(name), self._known(record, base))
+        leaving = Departure(self._volumes.mountpoint(name), self._read_signatures(record, base))
         leaving.write(out)
         sent = _Sent(mark=mark, signatures=leaving.signatures)
         write_atomic(record, msgspec.msgpack.encode(sent), durable=False)
         return leaving.sent_bytes
 
     def knows_pass(self, name: str, node: str, base: str) -> bool:
-        return bool(self._known(self._folder(name) / f"sent-{node}", base))
+        """Return whether the last copy sent to the node was `base`, so that changes suffice."""
+        return bool(self._read_signatures(self._folder(name) / f"sent-{node}", base))
 
-    def _known(self, record: Path, base: str) -> Mapping[str, int]:
+    def _read_signatures(self, record: Path, base: str) -> Mapping[str, int]:
         if not base or not record.exists():
             return {}
         try:
@@ -155,7 +158,7 @@ class Copies:
         write_atomic(self._folder(name) / "copy.json", msgspec.json.encode(copy))
 
     def _clean(self, name: str, kept: Copy | None) -> None:
-        """Trees that broke off, or that a newer one has followed."""
+        """Delete all received trees but `kept`."""
         for path in list(self._folder(name).iterdir()):
             if path.is_dir() and (kept is None or path.name != kept.mark):
                 remove_tree(path)
@@ -170,7 +173,7 @@ def _make_durable(tree: Path) -> None:
     fsync_dir(tree.parent)
 
 
-def _changed_since(tree: Path, moment_ns: int) -> bool:
+def _has_changed_since(tree: Path, moment_ns: int) -> bool:
     if tree.lstat().st_ctime_ns > moment_ns:
         return True
     pending = [str(tree)]

@@ -1,10 +1,8 @@
-"""What a new volume gets from the image: the directory's content, ownership and modes.
+"""Fills a new volume from the image: a directory's content, owners and modes.
 
-Docker's rule: only an empty volume is filled, and the volume's own directory takes over the owner
-and mode of the image's directory. Hard links inside the tree stay hard links.
-
-The source is the image's, which nobody changes meanwhile. The volume may already be in use by a
-container that does: so everything is written by the extractor, which no planted link leads out.
+Docker's rule: only an empty volume is filled, and its directory takes the owner and mode of the
+image's. Hard links stay hard links. A container may already be using the volume, so everything is
+written by the extractor, which follows no planted link out of it.
 """
 
 import os
@@ -29,13 +27,13 @@ def copy_tree(source: Path, target: Path, ids: IdMap | None = None) -> None:
     """
     change = to_machine(ids) if ids else None
     with Extractor(target, layer=False) as extractor:
-        for path, entry in _entries(source):
+        for path, entry in _walk(source):
             extractor.add(change(entry) if change else entry, _Data(path))
         extractor.finish()
-    _take_over(source, target, ids)
+    _copy_attributes(source, target, ids)
 
 
-def _take_over(source: Path, target: Path, ids: IdMap | None) -> None:
+def _copy_attributes(source: Path, target: Path, ids: IdMap | None) -> None:
     facts = source.stat()
     held = os.open(f"{target}/.", _DIRECTORY)  # the path may be that of a descriptor
     try:
@@ -47,8 +45,8 @@ def _take_over(source: Path, target: Path, ids: IdMap | None) -> None:
         os.close(held)
 
 
-def _entries(source: Path) -> Iterator[tuple[str, Entry]]:
-    """(path of the host, what it is), parents first. No recursion: images can nest deeply."""
+def _walk(source: Path) -> Iterator[tuple[str, Entry]]:
+    """Yield each file's path and entry, parents first; no recursion, as images nest deeply."""
     links: dict[tuple[int, int], str] = {}
     pending = [""]
     while pending:
@@ -85,7 +83,7 @@ def _xattrs(path: str) -> dict[str, bytes]:
 
 
 class _Data(TarReader):
-    """What the extractor takes a member's data from: here, a file."""
+    """Gives the extractor a member's data from a file."""
 
     def __init__(self, path: str) -> None:
         self._path = path

@@ -42,7 +42,7 @@ Signatures = dict[str, int]
 
 
 class Departure:
-    """One pass over the tree below `root`. `known`: what the other end has of an earlier one."""
+    """One pass over the tree below `root`; `known` has the signatures of the earlier pass."""
 
     def __init__(self, root: Path, known: Mapping[str, int]) -> None:
         self._root = root
@@ -57,13 +57,13 @@ class Departure:
             self._send(writer, folder, name)
         held = os.open(self._root, _DIRECTORY)
         try:
-            writer.add(_plain(ROOT, os.fstat(held), Kind.DIRECTORY, _xattrs(held)))
+            writer.add(_make_entry(ROOT, os.fstat(held), Kind.DIRECTORY, _xattrs(held)))
         finally:
             os.close(held)
         writer.finish()
 
     def _walk(self) -> Iterator[tuple[int, str]]:
-        """(descriptor of its directory, name from the root), parents first."""
+        """Yield each entry's directory descriptor and path from the root, parents first."""
         pending = [""]
         while pending:
             folder = pending.pop()
@@ -88,17 +88,17 @@ class Departure:
             found = os.stat(name, dir_fd=folder, follow_symlinks=False)
             kind = kind_of(found)
             if kind is Kind.REGULAR:
-                if not self._is_link(writer, path, found) and not self._is_known(
+                if not self._send_if_link(writer, path, found) and not self._send_if_known(
                     writer, path, found
                 ):
                     self._send_file(writer, folder, path)
             elif kind is Kind.DIRECTORY:
                 held = os.open(name, _DIRECTORY | os.O_NOFOLLOW, dir_fd=folder)
                 try:
-                    writer.add(_plain(path, os.fstat(held), kind, _xattrs(held)))
+                    writer.add(_make_entry(path, os.fstat(held), kind, _xattrs(held)))
                 finally:
                     os.close(held)
-            elif kind is not None and not self._is_link(writer, path, found):
+            elif kind is not None and not self._send_if_link(writer, path, found):
                 link = os.readlink(name, dir_fd=folder) if kind is Kind.SYMLINK else ""
                 writer.add(entry_of(path, found, kind, link=link))
         except OSError as error:
@@ -114,15 +114,15 @@ class Departure:
             write_back(held)
             found = os.fstat(held)
             self._note(path, found)
-            runs = _runs(held, found)
-            entry = _plain(path, found, Kind.REGULAR, _xattrs(held), runs)
+            runs = _find_data_runs(held, found)
+            entry = _make_entry(path, found, Kind.REGULAR, _xattrs(held), runs)
             writer.add(entry, _Data(held, runs or ((0, found.st_size),)))
             self.sent_bytes += sum(length for _, length in runs) if runs else found.st_size
         finally:
             os.close(held)
 
-    def _is_known(self, writer: TarWriter, path: str, found: os.stat_result) -> bool:
-        """Whether the other end has it as it is, and is told so."""
+    def _send_if_known(self, writer: TarWriter, path: str, found: os.stat_result) -> bool:
+        """Write only the name of a file that the receiver has unchanged; return whether it did."""
         signature = self._known.get(path)
         if signature != _signature(found):
             return False
@@ -130,8 +130,8 @@ class Departure:
         writer.add(Entry(name=path, kind=Kind.HARD_LINK))
         return True
 
-    def _is_link(self, writer: TarWriter, path: str, found: os.stat_result) -> bool:
-        """Whether it was one more name of a file that has been sent, and is sent as such."""
+    def _send_if_link(self, writer: TarWriter, path: str, found: os.stat_result) -> bool:
+        """Write a further name of a sent file as a hard link; return whether it did."""
         if found.st_nlink < 2:
             return False
         first = self._links.setdefault((found.st_dev, found.st_ino), path)
@@ -142,6 +142,7 @@ class Departure:
         return True
 
     def _note(self, path: str, found: os.stat_result) -> None:
+        """Keep a file's signature, unless it changed so recently that it may change unseen."""
         if time.time_ns() - found.st_ctime_ns > SETTLED_NS:
             self.signatures[path] = _signature(found)
 
@@ -151,17 +152,17 @@ class _Data:
 
     def __init__(self, descriptor: int, runs: tuple[tuple[int, int], ...]) -> None:
         self._descriptor = descriptor
-        self._runs = list(reversed(runs))
+        self._find_data_runs = list(reversed(runs))
 
     def read(self, size: int, /) -> bytes:
-        """Zeros stand for what was cut off meanwhile."""
-        while self._runs:
-            offset, length = self._runs.pop()
+        """Return the next bytes, or zeros where the file was cut off meanwhile."""
+        while self._find_data_runs:
+            offset, length = self._find_data_runs.pop()
             if not length:
                 continue
             wanted = min(size, length)
             piece = os.pread(self._descriptor, wanted, offset) or bytes(wanted)
-            self._runs.append((offset + len(piece), length - len(piece)))
+            self._find_data_runs.append((offset + len(piece), length - len(piece)))
             return piece
         return b""
 
@@ -170,7 +171,7 @@ def _signature(found: os.stat_result) -> int:
     return hash((found.st_ino, found.st_ctime_ns, found.st_size))
 
 
-def _plain(
+def _make_entry(
     path: str,
     found: os.stat_result,
     kind: Kind,
@@ -184,8 +185,8 @@ def _xattrs(descriptor: int) -> dict[str, bytes]:
     return {name: os.getxattr(descriptor, name) for name in os.listxattr(descriptor)}
 
 
-def _runs(descriptor: int, found: os.stat_result) -> tuple[tuple[int, int], ...] | None:
-    """Where a file with holes has content; None for one without."""
+def _find_data_runs(descriptor: int, found: os.stat_result) -> tuple[tuple[int, int], ...] | None:
+    """Return offset and length of each part of a sparse file that has data; None if not sparse."""
     if found.st_blocks * _BLOCK >= found.st_size:
         return None
     runs, offset = [], 0
@@ -209,7 +210,10 @@ class BrokenOff(DataLoss):
 
 
 def read_tree(source: Readable, target: Path, before: Path | None) -> None:
-    """Fill the empty directory `target`. Raises BrokenOff, CorruptTar, InvalidArgument, OSError."""
+    """Fill the empty directory `target`, hard-linking unchanged files from `before`.
+
+    Raises BrokenOff, CorruptTar, InvalidArgument, OSError.
+    """
     own: Entry | None = None
     earlier = None if before is None else Directories(before, layer=False, keep=True)
     try:
@@ -228,7 +232,7 @@ def read_tree(source: Readable, target: Path, before: Path | None) -> None:
             earlier.close()
     if own is None:
         raise BrokenOff
-    _dress(target, own)
+    _set_root_attributes(target, own)
 
 
 def _share(extractor: Extractor, name: str, earlier: Directories | None) -> None:
@@ -238,8 +242,8 @@ def _share(extractor: Extractor, name: str, earlier: Directories | None) -> None
     extractor.share(name, earlier.open(clean_parts(name)[:-1], create=False))
 
 
-def _dress(target: Path, own: Entry) -> None:
-    """The tree's own directory takes owner, mode and times of the other."""
+def _set_root_attributes(target: Path, own: Entry) -> None:
+    """Give the tree's root the owner, mode, attributes and times of its entry."""
     held = os.open(target, _DIRECTORY)
     try:
         os.fchown(held, own.uid, own.gid)

@@ -42,7 +42,7 @@ def check_options(name: str, options: Mapping[str, str]) -> None:
 
 
 def mount_of(options: Mapping[str, str]) -> Mount | None:
-    """The mount that makes the volume's data appear; None for a plain directory."""
+    """Return the mount that a volume's options describe; None for a plain directory."""
     fstype, source = options.get("type", ""), options.get("device", "")
     if not (fstype or source):
         return None
@@ -56,13 +56,13 @@ def mount_of(options: Mapping[str, str]) -> Mount | None:
 
 
 def shows_host(options: Mapping[str, str]) -> bool:
-    """Whether the data is a directory that the host's own users have, too."""
+    """Return whether a volume's options bind a directory of the host."""
     words = {options.get("type", ""), *options.get("o", "").split(",")}
     return bool(words & {"bind", "rbind"})
 
 
 def _resolve_word(word: str) -> str:
-    """The kernel wants an address where people write `addr=host`."""
+    """Resolve the host name in an `addr=` option, since the kernel wants an address."""
     key, _, host = word.partition("=")
     return f"addr={_resolve(host)}" if key == "addr" else word
 

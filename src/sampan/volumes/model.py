@@ -1,4 +1,4 @@
-"""What a volume is: a named directory that outlives containers."""
+"""The record of a volume: a named directory that outlives containers."""
 
 import re
 from collections.abc import Mapping
@@ -26,7 +26,7 @@ class Volume:
 
     @property
     def anonymous(self) -> bool:
-        """Made without a name: `volume prune` takes these unless told otherwise."""
+        """True if it was made without a name; `volume prune` removes such volumes by default."""
         return ANONYMOUS_LABEL in self.labels
 
 

@@ -86,9 +86,9 @@ class VolumeStore:
         labels: Mapping[str, str] | None = None,
         owner: str = "",
     ) -> tuple[Volume, bool]:
-        """The volume of that name and whether it is new; without a name an anonymous one.
+        """Return the named volume, made if need be, and whether it is new.
 
-        `owner` counts for an anonymous one only.
+        Without a name it is anonymous, and belongs to the container `owner`.
         """
         marks = dict(labels or {})
         if name:
@@ -99,7 +99,7 @@ class VolumeStore:
         check_name(name)
         if (driver := driver or "local") not in DRIVERS:
             raise NoSuchDriver(name, driver)
-        with self._lock_of(name):
+        with self._get_lock(name):
             present = self.find(name)
             if present is not None:
                 if present.driver != driver:
@@ -118,19 +118,19 @@ class VolumeStore:
             fsync_dir(data.parent)
             fsync_dir(self._root)
             self._documents.put(name, msgspec.json.encode(document))
-            return self._volume(name, document), True
+            return self._make_record(name, document), True
 
     def mountpoint(self, name: str) -> Path:
-        """Where the data of a volume of that name lies, whether there is one or not."""
+        """Return the path of a volume's data, whether the volume exists or not."""
         return self._root / name / "_data"
 
-    def _lock_of(self, name: str) -> threading.Lock:
+    def _get_lock(self, name: str) -> threading.Lock:
         with self._lock:
             return self._locks.setdefault(name, threading.Lock())
 
     def find(self, name: str) -> Volume | None:
-        document = self._document(name)
-        return self._volume(name, document) if document else None
+        document = self._find_document(name)
+        return self._make_record(name, document) if document else None
 
     def get(self, name: str) -> Volume:
         """Raises NoSuchVolume."""
@@ -140,15 +140,15 @@ class VolumeStore:
         return volume
 
     def list(self) -> list[Volume]:
-        """All volumes by name."""
+        """Return all volumes, sorted by name."""
         return [
-            self._volume(name, msgspec.json.decode(body, type=_Document))
+            self._make_record(name, msgspec.json.decode(body, type=_Document))
             for name, body in sorted(self._documents.all())
         ]
 
     def remove(self, name: str) -> None:
         """Forget the volume, then delete its data. Raises NoSuchVolume."""
-        with self._lock_of(name):
+        with self._get_lock(name):
             volume = self.get(name)
             self._unmount(volume)
             aside = self._put_aside(name)
@@ -161,7 +161,7 @@ class VolumeStore:
             _remove_folder(aside)
 
     def _put_aside(self, name: str) -> Path:
-        """Where its directory is now: where it was, if it can't be moved (a disk of its own)."""
+        """Move a volume's directory aside for deletion, if possible; return where it is."""
         folder, aside = self._root / name, self._root / _REMOVED / name
         if _RANDOM_NAME.fullmatch(name):  # nobody will be called so again; `sweep` finds it
             return folder
@@ -183,7 +183,7 @@ class VolumeStore:
         """Make the directory `tree`, of the same file system, the content of that volume, which is
         made if need be. What it had goes. After a crash in between it can be done again."""
         volume, _ = self.create(name)
-        with self._lock_of(name):
+        with self._get_lock(name):
             data, old = volume.mountpoint, self._root / name / _OLD
             if old.exists():
                 remove_tree(old)
@@ -196,9 +196,9 @@ class VolumeStore:
         return volume
 
     def rename(self, name: str, new: str) -> None:
-        """Raises NoSuchVolume; Conflict where the new name is taken."""
-        with self._lock_of(new), self._lock:
-            document = self._document(name)
+        """Rename a volume. Raises NoSuchVolume, and Conflict if the new name is taken."""
+        with self._get_lock(new), self._lock:
+            document = self._find_document(name)
             if document is None:
                 raise NoSuchVolume(name)
             if not (self._root / name).exists():  # a crash came in between: it has a new name
@@ -212,11 +212,11 @@ class VolumeStore:
             self._documents.remove(name)
 
     def disown(self, names: Iterable[str]) -> None:
-        """From now on these volumes are there for their own sake. Unknown names are fine."""
+        """Let these volumes outlive their container; ignore unknown names."""
         with self._lock:
             changed = {}
             for name in names:
-                document = self._document(name)
+                document = self._find_document(name)
                 if document is not None and document.owner:
                     changed[name] = msgspec.json.encode(msgspec.structs.replace(document, owner=""))
             if changed:
@@ -238,7 +238,7 @@ class VolumeStore:
                 remove_tree(path)
 
     def _finish_removals(self, known: Collection[str]) -> None:
-        """What was put aside goes, unless its volume is still there."""
+        """Delete the directories that were put aside; put back those whose volume still exists."""
         with suppress(FileNotFoundError):
             for aside in list((self._root / _REMOVED).iterdir()):
                 if aside.name in known:
@@ -247,19 +247,21 @@ class VolumeStore:
                     _remove_folder(aside)
 
     def acquire(self, volume: Volume, user: str) -> None:
-        """Make the data appear (for volumes with options) until the last user's `release`.
+        """Mount a volume with options, until its last user's `release`.
 
-        Raises Internal for a device that can't be mounted: it is looked at now, not at creation.
+        Raises Internal for a device that can't be mounted.
         """
         if volume.options:
-            with self._lock_of(volume.name):
+            with self._get_lock(volume.name):
                 self._mount(volume)
                 self._users[volume.name].add(user)
 
     def release(self, volume: Volume, user: str, *, is_used: bool = False) -> None:
-        """Undo `acquire`. Idempotent. `is_used`: by somebody from before the daemon's start."""
+        """Undo `acquire`; idempotent. `is_used`: a container of an earlier daemon needs the
+        mount.
+        """
         if volume.options:
-            with self._lock_of(volume.name):
+            with self._get_lock(volume.name):
                 self._users[volume.name].discard(user)
                 if not self._users[volume.name]:
                     del self._users[volume.name]
@@ -277,7 +279,7 @@ class VolumeStore:
         """
         if not source.is_dir():
             return False
-        with self._lock_of(volume.name), ExitStack() as after:
+        with self._get_lock(volume.name), ExitStack() as after:
             if self._mount(volume):
                 after.callback(self._unmount, volume)
             target = volume.mountpoint
@@ -301,14 +303,14 @@ class VolumeStore:
         """
         return 0 if volume.options else allocated_bytes(volume.mountpoint, below_only=True)
 
-    def _document(self, name: str) -> _Document | None:
+    def _find_document(self, name: str) -> _Document | None:
         try:
             body = self._documents.get(name)
         except NotFound:
             return None
         return msgspec.json.decode(body, type=_Document)
 
-    def _volume(self, name: str, document: _Document) -> Volume:
+    def _make_record(self, name: str, document: _Document) -> Volume:
         return Volume(
             name=name,
             driver=document.driver,
@@ -319,23 +321,23 @@ class VolumeStore:
         )
 
     def _mount(self, volume: Volume) -> bool:
-        """Whether there was something to mount that wasn't yet."""
+        """Mount a volume with options unless it is mounted; return whether it did."""
         wanted = mount_of(volume.options)
-        if wanted is None or self._mounted(volume):
+        if wanted is None or self._is_mounted(volume):
             return False
         _mount_device(wanted, volume.mountpoint)
         return True
 
-    def _mounted(self, volume: Volume) -> bool:
+    def _is_mounted(self, volume: Volume) -> bool:
         return str(volume.mountpoint) in {str(path) for path in mounts_below(volume.mountpoint)}
 
     def _unmount(self, volume: Volume) -> None:
-        if volume.options and self._mounted(volume):
+        if volume.options and self._is_mounted(volume):
             unmount(volume.mountpoint, lazy=True)
 
 
 def _remove_folder(path: Path) -> None:
-    """Somebody may have deleted it, or put it on another disk: what a link leads to stays."""
+    """Delete a directory if it exists; of a symlink delete only the link."""
     with suppress(FileNotFoundError):
         if path.is_symlink():
             path.unlink()

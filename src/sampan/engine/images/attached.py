@@ -1,8 +1,8 @@
-"""What a registry has of an image besides its files: provenance, lists of its parts.
+"""Fetches an image's attestations: provenance and SBOMs.
 
-BuildKit puts attestations into the image's index, as manifests that name the one they are about.
-They come along with a pull, so that they can be read here and go on with a push. An image whose
-attestations can't be had is no worse an image: a later push asks for them again.
+BuildKit puts them into the image's index, as manifests that name the one they are about. They come
+along with a pull, so that they can be read here and go on with a push. If they can't be fetched the
+pull still succeeds; a later push asks for them again.
 """
 
 from contextlib import suppress
@@ -22,7 +22,7 @@ MAX_STATEMENT_BYTES = 64 << 20
 async def fetch_attached(
     resolved: Resolved, content: ContentStore, lease: Lease, workers: Workers
 ) -> None:
-    """Those of the platform that is pulled, as far as they aren't here; `lease` keeps them."""
+    """Fetch the missing attestations of the pulled platform; ignore failures."""
 
     async def store(data: bytes, descriptor: Descriptor) -> None:
         await workers.run(content.put, data, descriptor.digest)

@@ -19,11 +19,11 @@ _ESCAPE = "\\"
 
 
 class BadChange(InvalidArgument):
-    """There is no Dockerfile whose line could be named."""
+    """An invalid instruction; the message has no line number, as there is no Dockerfile."""
 
 
 def apply_changes(config: ImageRunConfig, changes: Sequence[str]) -> ImageRunConfig:
-    """Each instruction sees what those before it left. Raises InvalidArgument kinds."""
+    """Apply Dockerfile instructions to a config, in order. Raises InvalidArgument."""
     change = _Changing(config)
     try:
         instructions = parse_changes(list(changes))
@@ -42,10 +42,10 @@ class _Changing:
     def apply(self, instruction: kinds.Instruction) -> None:
         match instruction:
             case kinds.Cmd():
-                self._set(Cmd=self._stored(instruction.command))
+                self._set(Cmd=self._to_argv(instruction.command))
                 self._cmd_set = True
             case kinds.Entrypoint():
-                self._set(Entrypoint=self._stored(instruction.command))
+                self._set(Entrypoint=self._to_argv(instruction.command))
                 if not self._cmd_set:
                     self._set(Cmd=None)
             case kinds.HealthCheck():
@@ -65,14 +65,14 @@ class _Changing:
                 self._add(instruction)
 
     def _add(self, instruction: kinds.Instruction) -> None:
-        """Instructions that add to a set."""
+        """Apply ENV, LABEL, EXPOSE or VOLUME, which add to the present values."""
         match instruction:
             case kinds.Env():
                 variables = environment(self.config)
-                variables.update(self._pairs(instruction.pairs))
+                variables.update(self._expand_pairs(instruction.pairs))
                 self._set(Env=to_list(variables))
             case kinds.Label():
-                labels = {**(self.config.Labels or {}), **self._pairs(instruction.pairs)}
+                labels = {**(self.config.Labels or {}), **self._expand_pairs(instruction.pairs)}
                 self._set(Labels=labels)
             case kinds.Expose():
                 ports = dict(self.config.ExposedPorts or {})
@@ -93,10 +93,10 @@ class _Changing:
     def _expand(self, word: str) -> str:
         return expand(word, environment(self.config), _ESCAPE)
 
-    def _pairs(self, pairs: Sequence[tuple[str, str]]) -> dict[str, str]:
+    def _expand_pairs(self, pairs: Sequence[tuple[str, str]]) -> dict[str, str]:
         return {self._expand(name): self._expand(value) for name, value in pairs}
 
-    def _stored(self, command: kinds.Command) -> list[str]:
+    def _to_argv(self, command: kinds.Command) -> list[str]:
         return command.argv(tuple(self.config.Shell or DEFAULT_SHELL)) if command.words else []
 
 

@@ -30,7 +30,7 @@ from sampan.wire.containers import ContainerConfig
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class ContainerCommit:
-    """See engine.containers.io.changes.ImageFromContainer."""
+    """Makes images of containers' writable layers."""
 
     images: ImageStore
     snapshots: Snapshotter
@@ -40,10 +40,10 @@ class ContainerCommit:
     workers: Workers
 
     async def commit(self, container: Container, request: CommitRequest) -> Digest:
-        """The new image's id; it has its name, if one was asked for. Raises InvalidArgument."""
+        """Make the image, tag it if requested, and return its id. Raises InvalidArgument."""
         reference = new_name(request.repo, request.tag) if request.repo else None
-        own = _of_image(container.config)
-        asked = _of_image(request.config) if request.config else own
+        own = _to_image_config(container.config)
+        asked = _to_image_config(request.config) if request.config else own
         config = merge(apply_changes(asked, request.changes), own)
         try:
             image = await self.workers.run(self._commit, container, request, config)
@@ -88,7 +88,7 @@ class ContainerCommit:
 
 
 def merge(asked: ImageRunConfig, container: ImageRunConfig) -> ImageRunConfig:
-    """What was asked for, completed by the container's, as a new container's is by its image."""
+    """Complete a requested config from the container's, as a container's is from its image."""
 
     def pick(name: str) -> Any:  # a member of either, by name
         return getattr(asked, name) or getattr(container, name)
@@ -118,8 +118,8 @@ def _merge_health(asked: HealthSpec | None, base: HealthSpec | None) -> HealthSp
     return HealthSpec(**{name: getattr(asked, name) or getattr(base, name) for name in names})
 
 
-def _of_image(config: ContainerConfig) -> ImageRunConfig:
-    """The members that an image has."""
+def _to_image_config(config: ContainerConfig) -> ImageRunConfig:
+    """Return the members of a container's config that an image's config has."""
     found = {name: getattr(config, name) for name in ImageRunConfig.__struct_fields__}
     health = config.Healthcheck
     found["Healthcheck"] = None if health is None else HealthSpec(**to_plain(health))

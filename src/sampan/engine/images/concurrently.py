@@ -20,11 +20,11 @@ async def concurrently(
             for index in indexes:
                 group.create_task(action(index))
     except BaseExceptionGroup as failures:
-        raise first_of(failures) from None
+        raise _pick_error(failures) from None
 
 
-def first_of(group: BaseExceptionGroup[BaseException]) -> BaseException:
-    """The failure to tell: an expected one before a bug, whatever was first."""
+def _pick_error(group: BaseExceptionGroup[BaseException]) -> BaseException:
+    """Return a group's first SampanError, or else its first error."""
     flat: list[BaseException] = []
     pending: list[BaseException] = [group]
     while pending:

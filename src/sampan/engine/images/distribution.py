@@ -11,7 +11,7 @@ class DistributionInspector:
         self._resolver = resolver
 
     async def inspect(self, name: str, *, credentials: Credentials) -> DistributionInspect:
-        """Raises InvalidReference, ManifestMissing and its kin, Unreachable."""
+        """Ask a registry for a name's descriptor and platforms. Raises NotFound, Unreachable."""
         reference = parse_reference(name).with_default_tag()
         descriptor, platforms = await self._resolver.index(reference, credentials=credentials)
         return DistributionInspect(

@@ -13,12 +13,12 @@ class ImageEvents:
         self._log = log
 
     def named(self, action: str, image: Image, name: str) -> None:
-        """create, tag, untag, import, load, save."""
+        """Publish create, tag, untag, import, load or save for an image."""
         labels = image.spec.config.Labels or {}
         self._log.publish("image", action, image.id, {**labels, "name": name})
 
     def transferred(self, action: str, reference: Reference, image: Image | None) -> None:
-        """pull and push."""
+        """Publish pull or push for a name."""
         labels = (image.spec.config.Labels or {}) if image is not None else {}
         attributes = {**labels, "name": reference.familiar_name}
         self._log.publish("image", action, reference.familiar, attributes)

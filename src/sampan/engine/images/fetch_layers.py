@@ -32,7 +32,7 @@ from sampan.store.snapshots import Snapshotter
 
 
 class Phase(StrEnum):
-    """In Docker's words, as the rows show them."""
+    """The states of a download, in the words of Docker's progress rows."""
 
     WAITING = "Waiting"
     DOWNLOADING = "Downloading"
@@ -48,12 +48,12 @@ class LayerState:
 
 @dataclass(slots=True)
 class FetchedLayer:
-    """The blob is here. `stage` is the extracted layer, until somebody has claimed it."""
+    """A downloaded blob; `ingested` is its extracted layer until somebody claims it."""
 
     ingested: IngestedLayer | None
 
     def claim(self, diff_id: Digest) -> IngestedLayer | None:
-        """The extracted layer for the one who asks first, None for others."""
+        """Hand the extracted layer to the first caller with its diff id; None to others."""
         found = self.ingested
         if found is None or found.diff_id != diff_id:
             return None
@@ -85,9 +85,9 @@ class LayerFetcher:
         layer: Descriptor,
         watch: Callable[[LayerState], None],
     ) -> FetchedLayer:
-        """The layer's blob; what it holds is held until `stack` is closed.
+        """Download and extract a layer, or join its download; keep it until `stack` is closed.
 
-        Raises ErrorAnswer, Unreachable, BlobCorrupt, StorageFailed, or what makes the archive bad.
+        Raises ErrorAnswer, Unreachable, BlobCorrupt, StorageFailed and BadLayer.
         """
 
         async def work(publish: Callable[[LayerState], None], held: AsyncExitStack) -> FetchedLayer:
@@ -124,6 +124,7 @@ class LayerFetcher:
         publish: Callable[[LayerState], None],
         lease: Lease,
     ) -> IngestedLayer:
+        """Download a layer; begin anew once if a resumed download turns out damaged."""
         resumed: list[int] = []
         try:
             return await self._ingest(repository, layer, publish, lease, resumed)
@@ -140,7 +141,7 @@ class LayerFetcher:
         lease: Lease,
         resumed: list[int],
     ) -> IngestedLayer:
-        """`resumed` gets the size of what was here already."""
+        """Download once, with Docker's errors; append the size of the kept bytes to `resumed`."""
         try:
             return await self._write(repository, layer, publish, lease, resumed)
         except (WrongDigest, WrongSize) as error:
@@ -185,7 +186,7 @@ class LayerFetcher:
 
 
 class BadLayer(InvalidArgument):
-    """The blob is what it should be, but it isn't a layer."""
+    """The blob has the right digest, but isn't a layer."""
 
     def __init__(self, *, error: SampanError) -> None:
         super().__init__(f"failed to register layer: {error.message}")

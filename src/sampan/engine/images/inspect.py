@@ -39,7 +39,7 @@ class ImageInspector:
     async def inspect(
         self, name: str, *, platform: Platform | None = None, manifests: bool = False
     ) -> ImageInspect:
-        """`manifests`: of all its platforms. Raises NoSuchImage, PlatformMismatch."""
+        """Describe an image; with `manifests` all its platforms. Raises NoSuchImage."""
         return await self.workers.run(self._inspect, name, platform, manifests)
 
     async def attestations(
@@ -50,7 +50,7 @@ class ImageInspector:
         types: Sequence[str] = (),
         statements: bool = False,
     ) -> list[AttestationStatement]:
-        """What is attested of the image for a platform, of these types if any are named.
+        """Return an image's attestations for a platform, of `types` if any are given.
 
         Raises NoSuchImage, PlatformMismatch.
         """
@@ -71,7 +71,7 @@ class ImageInspector:
         ]
 
     async def history(self, name: str, *, platform: Platform | None = None) -> list[HistoryItem]:
-        """Newest step first. Raises NoSuchImage, PlatformMismatch."""
+        """Return an image's steps, newest first. Raises NoSuchImage, PlatformMismatch."""
         return await self.workers.run(self._history, name, platform)
 
     def _inspect(self, name: str, platform: Platform | None, manifests: bool) -> ImageInspect:
@@ -80,9 +80,9 @@ class ImageInspector:
         return ImageInspect(
             Id=image.id,
             RepoTags=[name.familiar for name in self.images.tops.names(image.id)],
-            RepoDigests=self.images.digests(image.id) or self._digests(found),
+            RepoDigests=self.images.digests(image.id) or self._list_index_digests(found),
             Parent=image.parent or "",
-            Comment=_comment(image),
+            Comment=_choose_comment(image),
             Created=gotime.format_ns(image.created_ns),
             Container=spec.container,
             ContainerConfig=spec.container_config,
@@ -94,7 +94,7 @@ class ImageInspector:
             Os=spec.os or "linux",
             OsVersion=spec.os_version,
             Size=image.size_bytes,
-            GraphDriver=DriverData(Data=self._driver_data(image.chain_id), Name=DRIVER),
+            GraphDriver=DriverData(Data=self._describe_layers(image.chain_id), Name=DRIVER),
             RootFS=LayersView(Layers=[str(diff_id) for diff_id in spec.rootfs.diff_ids]),
             Metadata=ImageMetadata(LastTagTime=gotime.format_ns(max(image.tagged_ns, 0))),
             Descriptor=self.platforms.top(found),
@@ -102,13 +102,13 @@ class ImageInspector:
             Identity=self.platforms.identity(found),
         )
 
-    def _digests(self, found: Named) -> list[str]:
-        """Of what the image is one platform of."""
+    def _list_index_digests(self, found: Named) -> list[str]:
+        """Return the repository digests of the index that the image is one platform of."""
         top = found.top
         known = [] if top is None else self.images.tops.repositories(top)
         return sorted(reference.familiar for reference in known)
 
-    def _driver_data(self, chain_id: ChainId | None) -> dict[str, str]:
+    def _describe_layers(self, chain_id: ChainId | None) -> dict[str, str]:
         if chain_id is None or not self.snapshots.exists(chain_id):
             return {}
         upper = self.snapshots.upper(chain_id)
@@ -130,16 +130,16 @@ class ImageInspector:
             steps.append(
                 HistoryItem(
                     Comment=entry.comment,
-                    Created=_seconds(entry.created),
+                    Created=_parse_seconds(entry.created),
                     CreatedBy=entry.created_by,
                     Id=MISSING,
                     Size=layer_size(self.snapshots, chain) if chain else 0,
                 )
             )
-        return self._identified(image, steps[::-1])
+        return self._add_ids(image, steps[::-1])
 
-    def _identified(self, image: Image, steps: list[HistoryItem]) -> list[HistoryItem]:
-        """Put ids and tags to the steps whose images are here: the image and its parents."""
+    def _add_ids(self, image: Image, steps: list[HistoryItem]) -> list[HistoryItem]:
+        """Add ids and tags to the steps whose images are here: the image and its parents."""
         found: list[HistoryItem] = []
         current: Image | None = image
         for step in steps:
@@ -153,21 +153,21 @@ class ImageInspector:
 
 
 def container_config(config: ImageRunConfig) -> ContainerConfig:
-    """An image's config as the API shows it: with all members of a container's."""
+    """Return an image's config as the API shows it, with all members of a container's."""
     found = msgspec.structs.asdict(config)
     if config.Healthcheck is not None:
         found["Healthcheck"] = HealthConfig(**msgspec.structs.asdict(config.Healthcheck))
     return ContainerConfig(**found)
 
 
-def _comment(image: Image) -> str:
-    """The image's own, else that of its last step (import and commit write it there)."""
+def _choose_comment(image: Image) -> str:
+    """Return the image's comment, else that of its last step, where import and commit put it."""
     if image.spec.comment or not image.spec.history:
         return image.spec.comment
     return image.spec.history[-1].comment
 
 
-def _seconds(created: str | None) -> int:
+def _parse_seconds(created: str | None) -> int:
     try:
         return gotime.parse_ns(created or "") // gotime.NANOS
     except ValueError:

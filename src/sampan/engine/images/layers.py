@@ -12,12 +12,12 @@ from sampan.store.snapshots import SnapshotNotFound, Snapshotter
 
 
 def chains_of(spec: ImageSpec) -> list[ChainId]:
-    """Chain ids of an image's layers, base first."""
+    """Return the chain ids of an image's layers, base first."""
     return chain_ids(spec.rootfs.diff_ids)
 
 
 def layer_size(snapshots: Snapshotter, chain: ChainId) -> int:
-    """Bytes of the layer alone; 0 when it isn't unpacked here."""
+    """Return the bytes of one layer without those below; 0 if it isn't unpacked here."""
     try:
         return snapshots.usage(chain).size_bytes
     except SnapshotNotFound:
@@ -25,10 +25,9 @@ def layer_size(snapshots: Snapshotter, chain: ChainId) -> int:
 
 
 class LayersHere:
-    """Which layers of a wanted image are here already. Blocking; thread-safe.
+    """Finds the layers of an image that are here already. Blocks; thread-safe.
 
-    One and the same layer may have several blobs: as it was built here, or compressed by
-    whoever pushed it. A config that asks for its chain is content with any of them.
+    One layer may have several blobs, compressed differently. Any of them will do.
     """
 
     def __init__(self, images: ImageStore, content: ContentStore, snapshots: Snapshotter) -> None:
@@ -39,30 +38,30 @@ class LayersHere:
     def find(
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> list[Descriptor | None]:
-        """For each layer the blob that is here, unpacked on what is below it; None: fetch it.
+        """Return the local blob of each layer that is unpacked here, None for those to fetch.
 
-        `lease` keeps what was found, and what is about to be fetched.
+        `lease` keeps both kinds.
         """
         found: list[Descriptor | None] = []
         for chain, layer in zip(chains_of(spec), layers, strict=True):
             lease.add_snapshot(chain)
             lease.add_content(layer.digest)
             is_here = all(found) and self._snapshots.exists(chain)
-            found.append(self._blob(chain, layer, len(found), lease) if is_here else None)
+            found.append(self._find_blob(chain, layer, len(found), lease) if is_here else None)
         return found
 
-    def _blob(
+    def _find_blob(
         self, chain: ChainId, layer: Descriptor, depth: int, lease: Lease
     ) -> Descriptor | None:
         if self._content.has(layer.digest):
             return layer
-        other = self._of_another_image(chain, depth)
+        other = self._find_in_other_images(chain, depth)
         if other is None:
             return None
         lease.add_content(other.digest)
         return other if self._content.has(other.digest) else None
 
-    def _of_another_image(self, chain: ChainId, depth: int) -> Descriptor | None:
+    def _find_in_other_images(self, chain: ChainId, depth: int) -> Descriptor | None:
         for image in self._images.list():
             chains = chains_of(image.spec)
             if depth < len(chains) and chains[depth] == chain:

@@ -23,21 +23,20 @@ from sampan.lib.globbing import STAR, Matcher, match_parts
 from sampan.lib.workers import Workers
 from sampan.oci.digest import ChainId, Digest
 from sampan.oci.reference import DEFAULT_DOMAIN, Reference
-from sampan.store.images import Image, ImageStore
-from sampan.store.images import Named as StoredName
+from sampan.store.images import Image, ImageStore, Named
 from sampan.store.snapshots import Snapshotter
 from sampan.wire.filters import Filters
 from sampan.wire.images import ImageSummary, ManifestSummary, OciDescriptor
 
 Summaries = list[ImageSummary]  # the facade has a method named list
-Shown = list["Named"]
+Shown = list["ListedImage"]
 Names = Mapping[Digest, Sequence[Reference]]
 
 FILTERS = ("before", "dangling", "label", "label!", "reference", "since", "until")
 
 
 @dataclass(frozen=True, slots=True)
-class Named:
+class ListedImage:
     """An image with the names to show, familiar. `others`: the same for other platforms."""
 
     image: Image
@@ -65,12 +64,12 @@ class ImageListing:
         manifests: bool = False,
         identity: bool = False,
     ) -> Summaries:
-        """Raises InvalidFilter, NoSuchImage (for before and since)."""
+        """Return the matching images, newest first. Raises InvalidFilter, NoSuchImage."""
         filters = filters or Filters()
         filters.check_keys(FILTERS)
         summaries, named = await self.workers.run(self._list, all_, filters)
         if shared_size:
-            shared = await self.workers.run(self._shared_sizes, [item.image for item in named])
+            shared = await self.workers.run(self._measure_shared, [item.image for item in named])
             summaries = [
                 msgspec.structs.replace(summary, SharedSize=shared[item.image.id])
                 for summary, item in zip(summaries, named, strict=True)
@@ -81,16 +80,16 @@ class ImageListing:
                 for summary, item in zip(summaries, named, strict=True)
             ]
         if manifests:
-            summaries = await self.workers.run(self._with_manifests, summaries, named, identity)
+            summaries = await self.workers.run(self._add_manifests, summaries, named, identity)
         return summaries
 
-    def _count_users(self, item: Named) -> int:
-        """Containers of the image, for whatever platform."""
+    def _count_users(self, item: ListedImage) -> int:
+        """Count the containers of an image, of all its platforms."""
         return sum(len(self.users.users_of(image.id)) for image in (item.image, *item.others))
 
-    def _with_manifests(self, summaries: Summaries, named: Shown, identity: bool) -> Summaries:
+    def _add_manifests(self, summaries: Summaries, named: Shown, identity: bool) -> Summaries:
         views, tops = self.platforms, self.images.tops
-        found = [StoredName(item.image, tops.of_image(item.image.id)) for item in named]
+        found = [Named(item.image, tops.of_image(item.image.id)) for item in named]
         return [
             _show_manifests(summary, views.top(one), views.manifests(one, identity=identity))
             for summary, one in zip(summaries, found, strict=True)
@@ -109,7 +108,7 @@ class ImageListing:
             for image in everything
             if image.id not in companions
             and keep(image)
-            and (shown := _with_names(image, *names, filters)) is not None
+            and (shown := _select_names(image, *names, filters)) is not None
             and (all_ or shown.tags or shown.digests or image.id not in inner)
         ]
         others = self.images.tops.others()
@@ -122,8 +121,8 @@ class ImageListing:
         ]
         return [summarise(item) for item in named], named
 
-    def _shared_sizes(self, images: Iterable[Image]) -> dict[Digest, int]:
-        """For each image the bytes of its layers that other images have too."""
+    def _measure_shared(self, images: Iterable[Image]) -> dict[Digest, int]:
+        """Return for each image the bytes of its layers that other images have too."""
         users: Counter[ChainId] = Counter()
         for image in self.images.list():
             users.update(set(chains_of(image.spec)))
@@ -147,8 +146,10 @@ def compile_filters(images: ImageStore, filters: Filters) -> Callable[[Image], b
     )
 
 
-def _with_names(image: Image, tagged: Names, known: Names, filters: Filters) -> Named | None:
-    """None when the filters on names leave the image out."""
+def _select_names(
+    image: Image, tagged: Names, known: Names, filters: Filters
+) -> ListedImage | None:
+    """Return the image with the names to show; None if the filters on names leave it out."""
     patterns = filters.get("reference")
     references, digests = tagged.get(image.id, []), known.get(image.id, [])
     if patterns:
@@ -160,10 +161,10 @@ def _with_names(image: Image, tagged: Names, known: Names, filters: Filters) -> 
         dangling = filters.boolean("dangling")
         if (dangling and references) or not (dangling or references or digests):
             return None
-    return Named(image, [r.familiar for r in references], [r.familiar for r in digests])
+    return ListedImage(image, [r.familiar for r in references], [r.familiar for r in digests])
 
 
-def summarise(item: Named) -> ImageSummary:
+def summarise(item: ListedImage) -> ImageSummary:
     image = item.image
     return ImageSummary(
         Created=image.created_ns // gotime.NANOS,
@@ -177,7 +178,7 @@ def summarise(item: Named) -> ImageSummary:
 
 
 def parse_until(text: str) -> int:
-    """A moment of the `until` filter in ns. Raises InvalidArgument."""
+    """Parse the time or duration of an `until` filter to nanoseconds since 1970."""
     try:
         return gotime.parse_moment_ns(text)
     except ValueError as error:
@@ -198,9 +199,9 @@ class BadPattern(InvalidArgument):
 
 
 def matches_pattern(pattern: str, reference: Reference) -> bool:
-    """Against the familiar name with its tag or digest, or without. Raises BadPattern.
+    """Return whether a pattern of Go's path.Match fits the name, with or without its tag.
 
-    Who writes docker.io/ means the whole name.
+    A pattern that begins with docker.io/ is matched against the full name. Raises BadPattern.
     """
     names = [reference.familiar, reference.familiar_name]
     if pattern.startswith(f"{DEFAULT_DOMAIN}/"):
@@ -220,7 +221,7 @@ def _compile(pattern: str) -> Matcher:
         elif character == "?":
             parts.append("[^/]")
         elif character == "[":
-            text, position = _character_class(pattern, position)
+            text, position = _parse_class(pattern, position)
             parts.append(text)
         elif character == "\\":
             if position == len(pattern):
@@ -232,23 +233,23 @@ def _compile(pattern: str) -> Matcher:
     return match_parts(parts)
 
 
-def _character_class(pattern: str, position: int) -> tuple[str, int]:
-    """From behind the `[`: the regular expression, and the place behind the `]`."""
+def _parse_class(pattern: str, position: int) -> tuple[str, int]:
+    """Parse the class after a `[`; return it as a regular expression, and its end."""
     negated = pattern[position : position + 1] == "^"
     position += negated
     ranges: list[str] = []
     while not (ranges and pattern[position : position + 1] == "]"):
-        low, position = _member(pattern, position)
+        low, position = _parse_class_member(pattern, position)
         high = low
         if pattern[position : position + 1] == "-":
-            high, position = _member(pattern, position + 1)
+            high, position = _parse_class_member(pattern, position + 1)
         if high < low:
             raise BadPattern
         ranges.append(f"{re.escape(low)}-{re.escape(high)}")
     return f"[{'^' if negated else ''}{''.join(ranges)}]", position + 1
 
 
-def _member(pattern: str, position: int) -> tuple[str, int]:
+def _parse_class_member(pattern: str, position: int) -> tuple[str, int]:
     if pattern[position : position + 1] in {"", "-", "]"}:
         raise BadPattern
     if pattern[position] == "\\":

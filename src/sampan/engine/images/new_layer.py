@@ -31,7 +31,10 @@ async def layer_ingest(
     *,
     resume: tuple[Digest, int] | None = None,
 ) -> AsyncIterator[LayerIngest]:
-    """The block ends with `finish`, whose layer is then the caller's, or by an exception."""
+    """Yield a LayerIngest to async code; discard it, stage included, if the block fails.
+
+    After a cancellation or a broken connection the bytes of a `resume` blob are kept.
+    """
     begun: list[LayerIngest] = []
 
     def begin() -> None:
@@ -67,7 +70,7 @@ def _copy(ingest: LayerIngest, source: Readable) -> None:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class LayerAdder:
-    """Nothing is visible, and what came is garbage, until the image's row is committed."""
+    """Makes images with one new layer; nothing is visible before the image's row is committed."""
 
     images: ImageStore
     content: ContentStore
@@ -78,10 +81,7 @@ class LayerAdder:
     async def from_stream(
         self, chunks: AsyncIterator[bytes], spec: ImageSpec, entry: History
     ) -> Image:
-        """An image of one layer: the archive in `chunks`, compressed or not.
-
-        `spec` is completed by the layer and its history entry.
-        """
+        """Make an image of one layer from a tar, compressed or not; `entry` is its history."""
         with self.leases.hold() as lease:
             begun = layer_ingest(self.workers, self.content, self.snapshots, lease)
             async with begun as ingest:
@@ -96,7 +96,7 @@ class LayerAdder:
         spec: ImageSpec,
         entry: History,
     ) -> Image:
-        """`parent` with one more layer, which `write` writes. Blocking."""
+        """Make an image of `parent` and one more layer, which `write` writes as a tar. Blocks."""
         with self.leases.hold() as lease:
             for chain in chain_ids(parent.spec.rootfs.diff_ids):
                 lease.add_snapshot(chain)

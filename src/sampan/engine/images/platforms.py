@@ -35,14 +35,14 @@ from sampan.wire.images import (
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class PlatformViews:
-    """Its methods block, but for `users`, who are asked for in memory."""
+    """Describes the manifests of images; its methods block."""
 
     images: ImageStore
     content: ContentStore
     users: ImageUsers
 
     def manifests(self, found: Named, *, identity: bool = False) -> list[ManifestSummary]:
-        """`identity`: with what is known of the image's origin, the same for all platforms."""
+        """Describe each manifest of an image; with `identity` also the image's origin."""
         summaries = self._manifests(found)
         if not identity:
             return summaries
@@ -59,17 +59,20 @@ class PlatformViews:
         document = None if found.top is None else tops.document(found.top)
         if not isinstance(document, Index):
             manifest = (tops.descriptor(found.top) if found.top else None) or found.image.manifest
-            return [self._of_image(manifest, found.image)]
+            return [self._describe_image(manifest, found.image)]
         assert found.top is not None
         members = {member.manifest: member.image for member in tops.members(found.top)}
-        return [self._entry(entry, members.get(entry.digest)) for entry in document.manifests]
+        return [
+            self._describe_entry(entry, members.get(entry.digest)) for entry in document.manifests
+        ]
 
     def top(self, found: Named) -> OciDescriptor | None:
+        """Describe the manifest or index that the image was published as, if it is here."""
         descriptor = None if found.top is None else self.images.tops.descriptor(found.top)
         return None if descriptor is None else describe(descriptor)
 
     def identity(self, found: Named) -> ImageIdentity | None:
-        """What the engine knows of an image's origin itself, whatever its name."""
+        """Return where the image was pulled from and whether it was built here, if known."""
         known = [] if found.top is None else self.images.tops.repositories(found.top)
         created = gotime.format_ns(found.image.created_ns)
         if not known and not found.image.built_here:
@@ -80,15 +83,15 @@ class PlatformViews:
         )
 
     def statement(self, one: Stated) -> dict[str, Any]:
-        """Raises DataLoss when it isn't JSON."""
+        """Read an attestation's statement. Raises DataLoss if it isn't JSON."""
         try:
             return msgspec.json.decode(self.content.read(one.blob.digest), type=dict[str, Any])
         except msgspec.MsgspecError as error:
             raise DataLoss(f"statement {one.blob.digest}: {error}") from error
 
-    def _entry(self, entry: Descriptor, member: Digest | None) -> ManifestSummary:
+    def _describe_entry(self, entry: Descriptor, member: Digest | None) -> ManifestSummary:
         if member is not None:
-            return self._of_image(entry, self.images.get(member))
+            return self._describe_image(entry, self.images.get(member))
         about = is_about(entry)
         here = list(self.images.tops.walk([entry.digest]))
         sizes = [self.content.size(digest) for digest in here if self.content.has(digest)]
@@ -103,8 +106,8 @@ class PlatformViews:
             AttestationData=AttestationOf(For=about) if about else None,
         )
 
-    def _of_image(self, manifest: Descriptor | None, image: Image) -> ManifestSummary:
-        shown = manifest or _own_config(image)
+    def _describe_image(self, manifest: Descriptor | None, image: Image) -> ManifestSummary:
+        shown = manifest or _describe_config(image)
         content_bytes = shown.size + sum(layer.size for layer in image.layers)
         return ManifestSummary(
             ID=shown.digest,
@@ -127,11 +130,11 @@ def find_manifest(images: ImageStore, identifier: Digest) -> OciDescriptor | Non
     digest = images.tops.manifest_of(Named(image, images.tops.of_image(identifier)))
     manifest = (images.tops.descriptor(digest) if digest else None) or image.manifest
     return describe(
-        msgspec.structs.replace(manifest or _own_config(image), platform=image.spec.platform)
+        msgspec.structs.replace(manifest or _describe_config(image), platform=image.spec.platform)
     )
 
 
-def _own_config(image: Image) -> Descriptor:
+def _describe_config(image: Image) -> Descriptor:
     """Stand in for the manifest of an image that never had one."""
     return Descriptor(mediaType=DOCKER_CONFIG, digest=image.id, size=0)
 

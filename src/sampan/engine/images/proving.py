@@ -27,7 +27,7 @@ from sampan.store.leases import Lease
 from sampan.store.snapshots import check_depth
 
 
-class LayersMismatch(DataLoss):
+class DiffIdsMismatch(DataLoss):
     def __init__(self) -> None:
         super().__init__("layers from manifest don't match image configuration")
 
@@ -39,9 +39,9 @@ class Prover:
     workers: Workers
 
     async def prove(self, resolved: Resolved, lease: Lease, report: Report) -> None:
-        """Afterwards the layers' blobs are here, and `lease` keeps them.
+        """Fetch all layers and check them against the config, unless the image came from there.
 
-        Raises ErrorAnswer, Unreachable, DataLoss, StorageFailed.
+        `lease` keeps the blobs. Raises ErrorAnswer, Unreachable, DataLoss, StorageFailed.
         """
         if await self.workers.run(self._is_known, resolved):
             return
@@ -54,17 +54,17 @@ class Prover:
             lease.add_content(layer.digest)
             found.append(await self._fetch(resolved, layer))
         if tuple(found) != tuple(spec.rootfs.diff_ids):
-            raise LayersMismatch
+            raise DiffIdsMismatch
 
     def _is_known(self, resolved: Resolved) -> bool:
-        """Whether this very image came from there, or went there."""
+        """Return whether this very image was pulled from that repository or pushed to it."""
         name = resolved.reference.without_tag().with_digest(resolved.top.descriptor.digest)
         found = self.images.find_named(name)
         images = [] if found is None else [found.image, *self.images.companions(found)]
         return any(image.id == resolved.manifest.config.digest for image in images)
 
     async def _fetch(self, resolved: Resolved, layer: Descriptor) -> Digest:
-        """The diff id."""
+        """Download a layer's blob into the content store, and return its diff id."""
 
         def take(source: Readable) -> Digest:
             with self.content.writer() as writer:
@@ -79,7 +79,7 @@ class Prover:
 
 
 class _Copied:
-    """A stream of which all that is read is written, too."""
+    """A stream that writes to `out` all that is read from it."""
 
     def __init__(self, source: Readable, out: Writer) -> None:
         self._source = source
@@ -92,7 +92,7 @@ class _Copied:
 
 
 def _copy(source: Readable, out: Writer) -> Digest:
-    """The digest of what it is when it's unpacked."""
+    """Copy a blob to `out`, and return the digest of its decompressed bytes."""
     copied, found = _Copied(source, out), hashlib.sha256()
     _, plain = decompressed(copied)
     while piece := plain.read(CHUNK):

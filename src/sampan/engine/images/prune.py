@@ -31,7 +31,7 @@ class ImagePruner:
     workers: Workers
 
     async def prune(self, filters: Filters | None = None) -> ImagesPruned:
-        """Images that are in the way of nothing but themselves; conflicts are passed over."""
+        """Remove the matching images that nothing uses; pass over those with conflicts."""
         filters = filters or Filters()
         filters.check_keys(FILTERS)
         dangling = filters.boolean("dangling", default=True)

@@ -19,7 +19,7 @@ from sampan.engine.images.concurrently import concurrently
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.fetch_layers import FetchedLayer, LayerFetcher, LayerState, Phase
 from sampan.engine.images.layers import LayersHere
-from sampan.engine.images.proving import LayersMismatch, Prover
+from sampan.engine.images.proving import DiffIdsMismatch, Prover
 from sampan.engine.images.reporting import (
     Bars,
     Report,
@@ -102,12 +102,12 @@ class Puller:
         credentials: Credentials,
         proven: bool = False,
     ) -> AsyncIterator[Progress]:
-        """Without tag and digest all tags. Closing the iterator stops the pull. `proven`: what is
-        here already counts only if the registry has it, too (proving.py).
+        """Pull an image, or all tags if none is named, yielding progress; closing stops it.
 
-        Raises InvalidReference, ManifestMissing and its kin, Unreachable, ErrorAnswer.
+        With `proven`, local layers count only if the registry has them too (proving.py). Raises
+        InvalidReference, NotFound, Unreachable, ErrorAnswer.
         """
-        reference = wanted(name, tag)
+        reference = _parse_pull_name(name, tag)
         items = self.pull_reference(
             reference, platform=platform, credentials=credentials, proven=proven
         )
@@ -124,7 +124,7 @@ class Puller:
         proven: bool = False,
         resolver: Resolver | None = None,
     ) -> AsyncGenerator[Progress, None]:
-        """As `pull`, of a parsed name. `resolver`: of other sources than the registries."""
+        """Pull a parsed name, as `pull` does; `resolver` may replace the registries."""
 
         async def work(report: Report) -> None:
             pulled = [
@@ -148,6 +148,7 @@ class Puller:
                 yield item
 
     async def _expand(self, reference: Reference, credentials: Credentials) -> list[Reference]:
+        """Return the reference itself, or one for each tag of the repository if it has none."""
         if reference.tag is not None or reference.digest is not None:
             return [reference]
         tags = await self._resolver.tags(reference, credentials=credentials)
@@ -189,18 +190,18 @@ class Puller:
                 attached = asyncio.ensure_future(
                     fetch_attached(resolved, self._content, lease, self._workers)
                 )
-                stack.push_async_callback(end, attached)
-                image = await self._image(resolved, report, stack)
+                stack.push_async_callback(_cancel, attached)
+                image = await self._ensure_image(resolved, report, stack)
                 await attached
                 try:
-                    return await self._workers.run(self._name, resolved, image, lease)
+                    return await self._workers.run(self._give_names, resolved, image, lease)
                 except NoSuchImage:  # it was here and nameless, and somebody has just removed it
                     if attempt == ATTEMPTS - 1:
                         raise
         raise AssertionError("no attempt was made")
 
-    def _name(self, resolved: Resolved, image: Image, lease: Lease) -> Pulled:
-        """Give the image its names, with the very documents that the registry has."""
+    def _give_names(self, resolved: Resolved, image: Image, lease: Lease) -> Pulled:
+        """Store the registry's manifest and index, and give the image its names."""
         reference, top = resolved.reference, resolved.top.descriptor.digest
         for blob in (resolved.manifest_blob, resolved.top):
             lease.add_content(blob.descriptor.digest)
@@ -215,8 +216,12 @@ class Puller:
         )
         return Pulled(image, all(known.id != image.id for known in here))
 
-    async def _image(self, resolved: Resolved, report: Report, stack: AsyncExitStack) -> Image:
-        """The image itself, which `stack` keeps in place until it has a name."""
+    async def _ensure_image(
+        self, resolved: Resolved, report: Report, stack: AsyncExitStack
+    ) -> Image:
+        """Return the image, fetched if it isn't here; `stack` keeps it from gc until it is
+        named.
+        """
         try:
             return await self._workers.run(self._images.get, resolved.manifest.config.digest)
         except NoSuchImage:
@@ -234,7 +239,7 @@ class Puller:
     async def _fetch_image(self, resolved: Resolved, report: Report, lease: Lease) -> Image:
         config = await fetch_small(resolved.repository, resolved.manifest.config)
         spec = image_config.decode(config)
-        check(spec, resolved.manifest.layers)
+        _check_config(spec, resolved.manifest.layers)
         try:
             return await self._store(resolved, config, spec, report, lease)
         except (OSError, sqlite3.Error) as error:
@@ -248,10 +253,10 @@ class Puller:
         report: Report,
         lease: Lease,
     ) -> Image:
-        wanted = resolved.manifest.layers
+        _parse_pull_name = resolved.manifest.layers
         diff_ids = spec.rootfs.diff_ids
-        present = await self._workers.run(self._here.find, spec, wanted, lease)
-        layers = tuple(here or layer for here, layer in zip(present, wanted, strict=True))
+        present = await self._workers.run(self._here.find, spec, _parse_pull_name, lease)
+        layers = tuple(here or layer for here, layer in zip(present, _parse_pull_name, strict=True))
         async with AsyncExitStack() as stack:
             fetched = await self._fetch_layers(resolved, present, report, stack)
             staged = {
@@ -282,7 +287,7 @@ class Puller:
         size_bytes: int,
         lease: Lease,
     ) -> Image:
-        """The commit point: from here on the image is there."""
+        """Store the manifest and add the image's row: the commit point of a pull."""
         manifest = resolved.manifest_blob
         lease.add_content(manifest.descriptor.digest)
         lease.add_content(resolved.manifest.config.digest)
@@ -296,7 +301,7 @@ class Puller:
         report: Report,
         stack: AsyncExitStack,
     ) -> list[FetchedLayer | None]:
-        """All at once, as far as the fetcher's limit goes. None: was here already."""
+        """Download the missing layers side by side; None stands for those that were here."""
         layers = resolved.manifest.layers
         for layer, here in zip(layers, present, strict=True):
             report(status("Already exists" if here else "Pulling fs layer", short(layer.digest)))
@@ -304,15 +309,15 @@ class Puller:
 
         async def fetch(index: int) -> None:
             layer = layers[index]
-            watch = watcher(layer, report)
+            watch = _make_watcher(layer, report)
             found[index] = await self._layers.fetch(stack, resolved.repository, layer, watch)
 
         await concurrently([index for index, here in enumerate(present) if not here], fetch)
         return found
 
 
-def watcher(layer: Descriptor, report: Report) -> Callable[[LayerState], None]:
-    """Show a layer's states in its row."""
+def _make_watcher(layer: Descriptor, report: Report) -> Callable[[LayerState], None]:
+    """Return a callback that shows a layer's states in its progress row."""
     bars, row = Bars(report), short(layer.digest)
 
     def watch(state: LayerState) -> None:
@@ -326,8 +331,8 @@ def watcher(layer: Descriptor, report: Report) -> Callable[[LayerState], None]:
     return watch
 
 
-def wanted(name: str, tag: str) -> Reference:
-    """What `fromImage` and `tag` (a tag or a digest) name; without either all tags are meant."""
+def _parse_pull_name(name: str, tag: str) -> Reference:
+    """Join the API's `fromImage` and `tag` (a tag or a digest) to a reference."""
     reference = parse_reference(name.removesuffix(":"))
     if tag:
         try:
@@ -339,15 +344,16 @@ def wanted(name: str, tag: str) -> Reference:
     return reference
 
 
-async def end(task: asyncio.Future[None]) -> None:
-    """Of something that went on beside the pull."""
+async def _cancel(task: asyncio.Future[None]) -> None:
+    """Cancel a task and wait until it has ended."""
     task.cancel()
     await asyncio.wait([task])
 
 
-def check(spec: ImageSpec, layers: Sequence[Descriptor]) -> None:
+def _check_config(spec: ImageSpec, layers: Sequence[Descriptor]) -> None:
+    """Refuse an image for another system, too deep, or whose config doesn't fit its layers."""
     if spec.os not in {"", "linux"}:
         raise Unsupported(f'image operating system "{spec.os}" cannot be used on this platform')
     check_depth(len(layers))
     if len(spec.rootfs.diff_ids) != len(layers):
-        raise LayersMismatch
+        raise DiffIdsMismatch

@@ -63,8 +63,10 @@ class Pusher:
         platform: Platform | None = None,
         credentials: Credentials,
     ) -> AsyncIterator[Progress]:
-        """One tag, or all tags of the repository when none is named; of an index all of it, or the
-        image for `platform` alone."""
+        """Push one tag, or all tags if none is named, yielding progress.
+
+        An index goes out whole, unless `platform` picks one image of it.
+        """
         reference = parse_reference(name)
         if reference.digest is not None:
             raise PushOfDigest
@@ -84,9 +86,10 @@ class Pusher:
         insecure: bool = False,
         remembers: bool = True,
     ) -> AsyncIterator[Progress]:
-        """An image that needn't have this name here; without a tag it gets none, and is known by
-        its digest alone (if we are to remember it). `insecure`: the user trusts this registry
-        without TLS, or with any certificate."""
+        """Push an image under a name that it needn't have here; without a tag, by digest.
+
+        `insecure` allows plain HTTP and any certificate. `remembers` records the pushed digest.
+        """
         async with self.registries.trusting(reference.domain if insecure else "") as registries:
             async for item in self._push(
                 reference,
@@ -106,7 +109,7 @@ class Pusher:
         *,
         remembers: bool = True,
     ) -> AsyncIterator[Progress]:
-        """What `find` finds, all in one repository."""
+        """Push the images that `find` returns, all to one repository."""
 
         async def work(report: Report) -> None:
             report(status(f"The push refers to repository [{reference.name}]"))
@@ -138,7 +141,7 @@ class Pusher:
     def _find(
         self, reference: Reference, platform: Platform | None
     ) -> list[tuple[Reference, Named]]:
-        """Raises NothingToPush, NoSuchTag, PlatformMismatch."""
+        """Return the tags to push, with their images. Raises NothingToPush, NoSuchTag."""
         found = [
             other
             for image in self.images.list()
@@ -150,9 +153,9 @@ class Pusher:
         wanted = [other for other in found if reference.tag in {None, other.tag}]
         if not wanted:
             raise NoSuchTag(reference)
-        return [(one, self._of_platform(one, platform)) for one in sorted(wanted, key=str)]
+        return [(one, self._select_platform(one, platform)) for one in sorted(wanted, key=str)]
 
-    def _of_platform(self, reference: Reference, platform: Platform | None) -> Named:
+    def _select_platform(self, reference: Reference, platform: Platform | None) -> Named:
         found = self.images.resolve_named(str(reference), platform)
         if platform is None or found.top is None:
             return found
@@ -161,7 +164,7 @@ class Pusher:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class _Push:
-    """One image to one name."""
+    """The push of one image to one name."""
 
     owner: Pusher
     registries: Registries
@@ -174,7 +177,7 @@ class _Push:
     remembers: bool
 
     async def run(self, found: Named) -> None:
-        """Of what was never published the manifest is made now, and belongs to it from then on."""
+        """Push the image as it was published, or with a new manifest if it never was."""
         owner = self.owner
         top = None
         if found.top is not None:
@@ -201,7 +204,7 @@ class _Push:
         self.report(aux({"Tag": tag, "Digest": manifest.digest, "Size": manifest.size}))
 
     async def _push_published(self, found: Named, top: Descriptor) -> Descriptor:
-        """What is now under the name: the image's own manifest where the rest can't be had."""
+        """Push the index, or the image's own manifest if other parts are missing; return it."""
         owner, images = self.owner, self.owner.images
         known = await owner.workers.run(images.tops.repositories, top.digest)
         pusher = PublishedPusher(
@@ -219,11 +222,11 @@ class _Push:
         try:
             await pusher.push(top)
         except NowhereElse:
-            own = await owner.workers.run(self._manifest_of, found)
+            own = await owner.workers.run(self._find_manifest, found)
             if own is None or own.digest == top.digest:
                 raise
             await pusher.push(own)
-            self.report(aux(_instead(top, own)))
+            self.report(aux(_describe_substitution(top, own)))
             top = own
         if self.remembers:
             await owner.workers.run(
@@ -231,14 +234,14 @@ class _Push:
             )
         return top
 
-    def _manifest_of(self, found: Named) -> Descriptor | None:
+    def _find_manifest(self, found: Named) -> Descriptor | None:
         tops = self.owner.images.tops
         digest = tops.manifest_of(found)
         return None if digest is None else tops.descriptor(digest)
 
 
-def _instead(top: Descriptor, manifest: Descriptor) -> dict[str, object]:
-    """Clients say in their own words that other platforms weren't here."""
+def _describe_substitution(top: Descriptor, manifest: Descriptor) -> dict[str, object]:
+    """Return the notice that a manifest was pushed instead of its index."""
     return {
         "manifestPushedInsteadOfIndex": True,
         "originalIndex": msgspec.to_builtins(top),

@@ -23,7 +23,7 @@ ShowBytes = Callable[[int, int], None]  # sent, in all
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class LayerPusher:
-    """For one push to one repository."""
+    """Pushes layers to one repository."""
 
     reference: Reference
     pusher: BlobPusher
@@ -33,7 +33,7 @@ class LayerPusher:
     workers: Workers
 
     async def push(self, layer: LocalLayer, show: Show, show_bytes: ShowBytes) -> Descriptor:
-        """The blob under which the layer is in the repository now."""
+        """Find, mount or upload a layer in the repository; return the blob that holds it there."""
         if layer.blob.urls:
             show("Skipped foreign layer")
             return layer.blob

@@ -34,7 +34,7 @@ from sampan.store.leases import Lease
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class NewPusher:
-    """One image to one name."""
+    """Pushes one image that has no published manifest to one name."""
 
     reference: Reference
     image: Image
@@ -48,7 +48,7 @@ class NewPusher:
     report: Report
 
     async def run(self) -> Descriptor:
-        """The manifest that is now under the name."""
+        """Push layers, config and manifest; return the manifest's descriptor."""
         image = self.image
         for digest in (image.id, *(layer.digest for layer in image.layers)):
             self.lease.add_content(digest)
@@ -60,7 +60,7 @@ class NewPusher:
             self.report(status("Preparing", short(layer.diff_id)))
         sent = await self._push_layers(local)
         config = await self._push_config()
-        media_type, data = await self.workers.run(self._manifest, config, sent)
+        media_type, data = await self.workers.run(self._make_manifest, config, sent)
         await self.pusher.put_manifest(self.reference.tag or "latest", data, media_type)
         pairs = [(layer.diff_id, blob) for layer, blob in zip(local, sent, strict=True)]
         await self.workers.run(self.pushed.remember, pairs, self.reference.name)
@@ -68,7 +68,7 @@ class NewPusher:
         return Descriptor(mediaType=media_type, digest=sha256_of(data), size=len(data))
 
     def _keep(self, data: bytes, local: list[LocalLayer], sent: list[Descriptor]) -> None:
-        """What the image was published as, for the next time."""
+        """Store the pushed manifest and compressed layers as the image's published form."""
         digest = sha256_of(data)
         self.lease.add_content(digest)
         self.content.put(data)
@@ -84,7 +84,7 @@ class NewPusher:
         )
 
     async def _push_layers(self, layers: list[LocalLayer]) -> list[Descriptor]:
-        """Each layer once, even if it is in the image several times."""
+        """Push each distinct layer once; return the blobs in the image's order."""
         distinct = list({layer.diff_id: layer for layer in reversed(layers)}.values())
         sent: dict[str, Descriptor] = {}
         bars = Bars(self.report)
@@ -121,11 +121,11 @@ class NewPusher:
             )
         return Descriptor(mediaType=mediatypes.DOCKER_CONFIG, digest=digest, size=size)
 
-    def _manifest(self, config: Descriptor, layers: list[Descriptor]) -> tuple[str, bytes]:
-        """Media type and bytes."""
+    def _make_manifest(self, config: Descriptor, layers: list[Descriptor]) -> tuple[str, bytes]:
+        """Return media type and bytes of the manifest: the original one if it still fits."""
         original = self.image.manifest
         known = find_manifest(self.content, self.image)
-        if original is not None and known is not None and _same(known, config, layers):
+        if original is not None and known is not None and _has_same_blobs(known, config, layers):
             return original.mediaType, self.content.read(original.digest)
         annotations = msgspec.UNSET if known is None else known.annotations
         is_oci = (known is not None and known.mediaType == mediatypes.OCI_MANIFEST) or any(
@@ -145,7 +145,7 @@ class NewPusher:
         return media_type, manifests.encode(document)
 
 
-def _same(manifest: Manifest, config: Descriptor, layers: list[Descriptor]) -> bool:
+def _has_same_blobs(manifest: Manifest, config: Descriptor, layers: list[Descriptor]) -> bool:
     return manifest.config.digest == config.digest and [
         layer.digest for layer in manifest.layers
     ] == [layer.digest for layer in layers]

@@ -1,10 +1,9 @@
-"""What was published goes on byte for byte: its manifests, its index, what is attested of it.
+"""Pushes a published image byte for byte: its manifests, its index and its attestations.
 
-Of each manifest first the blobs, then itself by its digest; the top last, under the tag. What the
-registry has isn't sent. What isn't here any more, or never was, is had again: a layer is mounted
-from a repository that has it, compressed anew if that gives the same bytes, or passed on from where
-it came; the manifests of other platforms are copied at the registry (origins.py). Raises
-NowhereElse when something of it can't be had.
+Each manifest follows its blobs; the top goes last, under the tag. A layer that isn't here is
+mounted from another repository, compressed anew if that gives the same bytes, or passed on from
+where it came. Other platforms come only from the target registry, which copies them itself: from
+elsewhere they might be gigabytes that nobody asked for.
 """
 
 import asyncio
@@ -40,7 +39,9 @@ class NowhereElse(NotFound):
 
 
 class Origins:
-    """For one push to `target`, whose registry alone gets the credentials."""
+    """The repositories that had an image, for its missing parts. Only `target`'s registry gets the
+    credentials.
+    """
 
     def __init__(
         self,
@@ -61,14 +62,14 @@ class Origins:
         return [one.path for one in self._neighbours if one.name != self._target.name]
 
     async def manifest(self, entry: Descriptor) -> bytes:
-        """Raises NowhereElse."""
+        """Fetch a manifest from a repository at the target's registry. Raises NowhereElse."""
         async for repository in self._open(self._neighbours, self._credentials):
             with suppress(SampanError):
                 return (await fetch_manifest(repository, entry.digest, expected=entry)).data
         raise NowhereElse(entry.digest)
 
     async def blob(self, digest: Digest) -> Repository:
-        """A repository that has it. Raises NowhereElse."""
+        """Return a repository that has the blob. Raises NowhereElse."""
         for known, credentials in (
             (self._neighbours, self._credentials),
             (self._others, ANONYMOUS),
@@ -89,7 +90,7 @@ class Origins:
 
 @dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class PublishedPusher:
-    """For one push to one name."""
+    """Pushes one published image to one name."""
 
     reference: Reference
     pusher: BlobPusher
@@ -103,11 +104,11 @@ class PublishedPusher:
     report: Report
 
     async def push(self, top: Descriptor) -> None:
-        """The commit point is the tag's, or the top's own where there is none."""
+        """Push `top` with all that it names. Raises NowhereElse if a part can't be found."""
         await self._send(top, self.reference.tag or top.digest)
 
     async def _send(self, entry: Descriptor, target: str) -> None:
-        data = await self._document(entry)
+        data = await self._read_document(entry)
         document = parse_manifest(data, entry.mediaType, skip_foreign=True)
         if isinstance(document, Index):
             for one in document.manifests:
@@ -117,7 +118,7 @@ class PublishedPusher:
             await self._send_blobs(document)
         await self.pusher.put_manifest(target, data, entry.mediaType)
 
-    async def _document(self, entry: Descriptor) -> bytes:
+    async def _read_document(self, entry: Descriptor) -> bytes:
         self.lease.add_content(entry.digest)
         try:
             return await self.workers.run(self.content.read, entry.digest)
@@ -125,8 +126,8 @@ class PublishedPusher:
             return await self.origins.manifest(entry)
 
     async def _send_blobs(self, document: Manifest) -> None:
-        """Each once, the config last."""
-        known = await self.workers.run(self._known_layers, document)
+        """Push a manifest's layers, each once, then its config."""
+        known = await self.workers.run(self._map_local_layers, document)
         layers = list({layer.digest: layer for layer in document.layers}.values())
         for layer in layers:
             self.report(status("Preparing", short(layer.digest)))
@@ -139,13 +140,13 @@ class PublishedPusher:
 
         await concurrently(range(len(layers)), push)
         if not await self.pusher.has_blob(document.config.digest):
-            await self._have_again(document.config, None)
+            await self._supply_blob(document.config, None)
         pairs = [(known[one.digest].diff_id, one) for one in layers if one.digest in known]
         if pairs:
             await self.workers.run(self.pushed.remember, pairs, self.reference.name)
 
-    def _known_layers(self, document: Manifest) -> dict[Digest, LocalLayer]:
-        """By the manifest's digests what the image has here; empty for a platform that isn't."""
+    def _map_local_layers(self, document: Manifest) -> dict[Digest, LocalLayer]:
+        """Map a manifest's layer digests to the local layers; empty if its image isn't here."""
         try:
             image = self.images.get(document.config.digest)
         except NoSuchImage:
@@ -162,12 +163,12 @@ class PublishedPusher:
         elif await self.pusher.has_blob(layer.digest):
             self.report(status("Layer already exists", row))
         else:
-            text = await self._have_again(layer, known)
+            text = await self._supply_blob(layer, known)
             self.report(status(text, row))
 
-    async def _have_again(self, blob: Descriptor, known: LocalLayer | None) -> str:
-        """What was done. Raises NowhereElse."""
-        for source in await self.workers.run(lambda: list(self._mountable(blob, known))):
+    async def _supply_blob(self, blob: Descriptor, known: LocalLayer | None) -> str:
+        """Mount, upload or pass on a blob that the repository lacks; return the progress text."""
+        for source in await self.workers.run(lambda: list(self._list_mount_sources(blob, known))):
             if await self.pusher.mount(blob.digest, source):
                 return f"Mounted from {source}"
         if not await self.workers.run(self.content.has, blob.digest):
@@ -182,14 +183,14 @@ class PublishedPusher:
         )
         return "Pushed"
 
-    def _mountable(self, blob: Descriptor, known: LocalLayer | None) -> Iterator[str]:
+    def _list_mount_sources(self, blob: Descriptor, known: LocalLayer | None) -> Iterator[str]:
         yield from self.origins.mountable
         for entry in self.pushed.known(known.diff_id) if known is not None else ():
             if entry.blob.digest == blob.digest:
                 yield from entry.mountable(self.reference)
 
     async def _pass_on(self, blob: Descriptor) -> None:
-        """Through memory: nothing of it is stored."""
+        """Stream a blob from another repository to the target, without storing it."""
         source = await self.origins.blob(blob.digest)
 
         await self.pusher.upload_stream(

@@ -1,9 +1,7 @@
-"""What is known of layers at registries: under which digests, in which repositories.
+"""Remembers under which digests and in which repositories layers were pushed.
 
-A layer that was made here has no compressed form of its own: what it was compressed to when it was
-first pushed is remembered by its diff id, so that a second push finds it there without compressing
-again, and a push to another repository of the same registry can have it mounted. Only hints: the
-registry is asked each time.
+With that, a second push finds a layer without compressing it again, and a push to another
+repository of the same registry can mount it. These are hints: the registry is asked each time.
 """
 
 from collections.abc import Iterable, Sequence
@@ -27,7 +25,7 @@ class KnownBlob(msgspec.Struct, frozen=True, kw_only=True):
     repositories: tuple[str, ...] = ()
 
     def mountable(self, reference: Reference) -> Iterable[str]:
-        """Paths of other repositories at the registry of `reference` that had the blob."""
+        """Yield the paths of other repositories at `reference`'s registry that had the blob."""
         prefix = f"{reference.domain}/"
         for name in self.repositories:
             if name.startswith(prefix) and name != reference.name:
@@ -41,22 +39,22 @@ class PushedBlobs:
         self._documents = documents
 
     def known(self, diff_id: Digest) -> list[KnownBlob]:
-        """Newest first."""
+        """Return the blobs as which a layer was pushed, newest first."""
         try:
             return msgspec.json.decode(self._documents.get(diff_id), type=list[KnownBlob])
         except (NotFound, msgspec.MsgspecError):
             return []
 
     def remember(self, blobs: Sequence[tuple[Digest, Descriptor]], repository: str) -> None:
-        """All of them are in `repository` (a canonical name) now."""
+        """Note that these layers, by diff id, are in `repository` (a canonical name) now."""
         self._documents.put_many(
             {
-                diff_id: msgspec.json.encode(self._with(diff_id, blob, repository))
+                diff_id: msgspec.json.encode(self._prepend(diff_id, blob, repository))
                 for diff_id, blob in blobs
             }
         )
 
-    def _with(self, diff_id: Digest, blob: Descriptor, repository: str) -> list[KnownBlob]:
+    def _prepend(self, diff_id: Digest, blob: Descriptor, repository: str) -> list[KnownBlob]:
         before = self.known(diff_id)
         old = next((entry for entry in before if entry.blob.digest == blob.digest), None)
         names = [name for name in (old.repositories if old else ()) if name != repository]

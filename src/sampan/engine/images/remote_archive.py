@@ -42,7 +42,7 @@ class FetchFailed(Unavailable):
 
 
 class FetchRefused(SampanError):
-    """dockerd answers 500, in these words."""
+    """The server refused the download; a 500 with dockerd's words."""
 
 
 class ArchiveMissing(NotFound):
@@ -50,7 +50,7 @@ class ArchiveMissing(NotFound):
 
 
 class InvalidSource(InvalidArgument):
-    """Such as a path of the client's own machine."""
+    """The source is no URL, but for example a path of the client's machine."""
 
     def __init__(self, url: str) -> None:
         super().__init__(f'parse "{hide_credentials(url)}": invalid host name')
@@ -79,7 +79,7 @@ class RemoteArchive:
 
 
 def complete_url(source: str) -> str:
-    """Without a scheme it is http. Raises UnsupportedScheme, InvalidSource."""
+    """Check a URL, adding http:// if it has no scheme. Raises InvalidArgument."""
     url = source if "://" in source else f"http://{source}"
     if not url.startswith(("http://", "https://")):
         raise UnsupportedScheme(url)
@@ -98,13 +98,13 @@ class RemoteArchives:
 
     @asynccontextmanager
     async def open(self, url: str) -> AsyncIterator[RemoteArchive]:
-        """Raises FetchFailed, FetchRefused and TooLarge, the chunks too."""
+        """Begin a download. It and its chunks raise FetchFailed, FetchRefused and TooLarge."""
         limits = self._limits
         timeout = aiohttp.ClientTimeout(
             total=limits.total_s, sock_connect=limits.connect_s, sock_read=limits.silence_s
         )
         async with AsyncExitStack() as stack:
-            with _told(url):
+            with _reporting_failures(url):
                 response = await stack.enter_async_context(open_url(url, timeout))
                 await _check_status(url, response)
             size_bytes = response.content_length or 0
@@ -116,7 +116,7 @@ class RemoteArchives:
         count = 0
         pieces = response.content.iter_chunked(_CHUNK)
         while True:
-            with _told(url):
+            with _reporting_failures(url):
                 chunk = await anext(pieces, b"")
             if not chunk:
                 return
@@ -127,7 +127,8 @@ class RemoteArchives:
 
 
 @contextmanager
-def _told(url: str) -> Iterator[None]:
+def _reporting_failures(url: str) -> Iterator[None]:
+    """Turn network errors and time-outs into FetchFailed."""
     try:
         yield
     except TimeoutError as error:

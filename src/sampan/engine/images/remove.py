@@ -59,7 +59,7 @@ class ImageInUse(Conflict):
 
 @dataclass(slots=True)
 class Removal:
-    """What one request took away, in order."""
+    """The names, images and bytes that one request removed, in order."""
 
     records: list[DeleteItem] = field(default_factory=list)
     freed_bytes: int = 0
@@ -67,7 +67,7 @@ class Removal:
 
 @dataclass(frozen=True, slots=True)
 class ReleasedLayers:
-    """What only a removed image had, the highest first."""
+    """The layers that only a removed image had, the highest first."""
 
     chains: Sequence[ChainId] = ()
     size_bytes: int = 0
@@ -91,7 +91,7 @@ class ImageRemover:
         no_prune: bool = False,
         platforms: Sequence[Platform] = (),
     ) -> list[DeleteItem]:
-        """`platforms`: nothing but the images for these.
+        """Remove a name or image, or only its `platforms`, then collect garbage.
 
         Raises NoSuchImage, PlatformMismatch, ReferenceInUse, ImageInUse.
         """
@@ -111,7 +111,7 @@ class ImageRemover:
     async def _remove_platform(
         self, name: str, platform: Platform, removal: Removal, *, force: bool
     ) -> None:
-        """The last one goes with the names."""
+        """Remove one platform of an image; with the last one remove the names too."""
         found = await self.workers.run(self.images.resolve_named, name, platform)
         others = await self.workers.run(self.images.companions, found)
         if found.top is None or not others:
@@ -123,7 +123,7 @@ class ImageRemover:
         await self._delete_nameless([found.image], removal, force=force)
 
     async def remove_quietly(self, name: str, *, force: bool, no_prune: bool) -> Removal:
-        """As `remove`, leaving the freeing of space to a later `collect`."""
+        """Remove a name or image, leaving the freeing of space to a later `collect`."""
         if not name:
             raise InvalidArgument("image name cannot be blank")
         async with self._lock:
@@ -132,16 +132,18 @@ class ImageRemover:
     async def clear(
         self, images: Sequence[Image], removal: Removal, *, untagged: bool
     ) -> Sequence[Image]:
-        """Remove those that no container uses, with one commit; `untagged`: only if they have no
-        tag. Returns those from the first one on that has to be removed by its names."""
+        """Remove the unused images with one commit; with `untagged`, only those without a tag.
+
+        Stops at the first image that has other platforms, and returns it with those after it.
+        """
         async with self._lock:
             free = [image for image in images if not self.users.users_of(image.id)]
             done = await self.workers.run(self._clear, free, untagged=untagged)
             for image, (cleared, layers) in zip(free, done, strict=False):
                 for reference in cleared.names:
-                    self._tell_untagged(image, reference, removal)
+                    self._report_untagged(image, reference, removal)
                 if cleared.is_removed:
-                    self._tell_deleted(image, layers, removal)
+                    self._report_deleted(image, layers, removal)
         return free[len(done) :]
 
     def _clear(
@@ -156,7 +158,7 @@ class ImageRemover:
             released = ReleasedLayers()
             if cleared.is_removed:
                 diff_ids = image.spec.rootfs.diff_ids
-                released = self._released(image, tree.count_shared(diff_ids))
+                released = self._measure_released(image, tree.count_shared(diff_ids))
                 tree.add(diff_ids)  # it was still there when those before it went
             told.append((cleared, released))
         return told[::-1]
@@ -174,7 +176,7 @@ class ImageRemover:
     async def _delete_nameless(
         self, images: Sequence[Image], removal: Removal, *, force: bool
     ) -> None:
-        """Other platforms of what was removed, unless they belong to something else as well."""
+        """Delete the other platforms of a removed image, unless they still have a name."""
         for image in images:
             if not await self.workers.run(self.images.tops.names, image.id):
                 await self._delete(image, removal, force=force, no_prune=True, quiet=True)
@@ -184,15 +186,15 @@ class ImageRemover:
     ) -> Removal:
         removal = Removal()
         by_name = await self.workers.run(self._is_name, name)
-        names = await self._names(image)
+        names = await self._list_names(image)
         if by_name:
-            if not force and _one_repository(names):
+            if not force and _is_one_repository(names):
                 self._check_reference(name, [image, *others])
             reference = parse_reference(name).with_default_tag()
             await self._untag_with_digests(image, reference, removal)
-            if await self._names(image):
+            if await self._list_names(image):
                 return removal
-        elif _one_repository(names):
+        elif _is_one_repository(names):
             await self._check_children(image)
             self._check_containers(image.id, hard_only=force)
             for reference in names:
@@ -203,8 +205,8 @@ class ImageRemover:
     async def _delete(
         self, image: Image, removal: Removal, *, force: bool, no_prune: bool, quiet: bool
     ) -> None:
-        """Delete the image, then its parents. `quiet`: what is in the way isn't an error."""
-        names = await self._names(image)
+        """Delete the image, then its nameless parents. With `quiet` a conflict is no error."""
+        names = await self._list_names(image)
         try:
             await self._check(image, names, force=force)
         except ImageInUse:
@@ -216,7 +218,7 @@ class ImageRemover:
             await self._untag(image, reference, removal)
         await self._forget(image, removal)
         parent = await self.workers.run(self.images.find_parent, image)
-        if parent is not None and not no_prune and not await self._names(parent):
+        if parent is not None and not no_prune and not await self._list_names(parent):
             await self._delete(parent, removal, force=False, no_prune=False, quiet=True)
 
     async def _check(self, image: Image, names: Sequence[Reference], *, force: bool) -> None:
@@ -229,10 +231,10 @@ class ImageRemover:
         self._check_containers(image.id, hard_only=force)
 
     async def _forget(self, image: Image, removal: Removal) -> None:
-        """The commit point; what only this image used is garbage from here on."""
-        self._tell_deleted(image, await self.workers.run(self._forget_image, image), removal)
+        """Delete the image's row and report it: the commit point."""
+        self._report_deleted(image, await self.workers.run(self._forget_image, image), removal)
 
-    def _tell_deleted(self, image: Image, layers: ReleasedLayers, removal: Removal) -> None:
+    def _report_deleted(self, image: Image, layers: ReleasedLayers, removal: Removal) -> None:
         self.events.deleted(image.id)
         removal.records.append(DeleteItem(Deleted=image.id))
         removal.records += [DeleteItem(Deleted=chain) for chain in layers.chains]
@@ -240,15 +242,15 @@ class ImageRemover:
 
     def _forget_image(self, image: Image) -> ReleasedLayers:
         self.images.remove(image.id)
-        return self._released(image, self.images.count_shared_layers(image.spec))
+        return self._measure_released(image, self.images.count_shared_layers(image.spec))
 
-    def _released(self, image: Image, shared: int) -> ReleasedLayers:
-        """All layers but the lowest ones, which other images have as well."""
+    def _measure_released(self, image: Image, shared: int) -> ReleasedLayers:
+        """Return an image's layers above the `shared` lowest ones, with their size."""
         chains = chains_of(image.spec)[shared:][::-1]
         return ReleasedLayers(chains, sum(layer_size(self.snapshots, one) for one in chains))
 
     def _is_name(self, text: str) -> bool:
-        """Names win over ids that begin like them."""
+        """Return whether the text is an image's name; names win over id prefixes."""
         try:
             return self.images.find(parse_reference(text)) is not None
         except (InvalidReference, IdentifierAsName):
@@ -259,21 +261,21 @@ class ImageRemover:
     ) -> None:
         """Remove a name; the digests of a repository go with its last tag."""
         await self._untag(image, reference, removal)
-        left = [other for other in await self._names(image) if other.name == reference.name]
+        left = [other for other in await self._list_names(image) if other.name == reference.name]
         if reference.digest is None and not any(other.tag is not None for other in left):
             for other in left:
                 await self._untag(image, other, removal)
 
     async def _untag(self, image: Image, reference: Reference, removal: Removal) -> None:
         await self.workers.run(self.images.untag, reference)
-        self._tell_untagged(image, reference, removal)
+        self._report_untagged(image, reference, removal)
 
-    def _tell_untagged(self, image: Image, reference: Reference, removal: Removal) -> None:
+    def _report_untagged(self, image: Image, reference: Reference, removal: Removal) -> None:
         self.events.named("untag", image, image.id)
         removal.records.append(DeleteItem(Untagged=reference.familiar))
 
-    async def _names(self, image: Image) -> Sequence[Reference]:
-        """Tags and digests, sorted."""
+    async def _list_names(self, image: Image) -> Sequence[Reference]:
+        """Return the image's tags and digests, sorted."""
         return await self.workers.run(self.images.list_names, image.id)
 
     def _check_reference(self, name: str, images: Iterable[Image]) -> None:
@@ -287,23 +289,23 @@ class ImageRemover:
 
     def _check_containers(self, image: Digest, *, hard_only: bool) -> None:
         users = self.users.users_of(image)
-        if user := _first(users, running=True):
-            raise _used(image, user, hard=True)
-        if not hard_only and (user := _first(users, running=False)):
-            raise _used(image, user, hard=False)
+        if user := _find_user(users, running=True):
+            raise _make_conflict(image, user, hard=True)
+        if not hard_only and (user := _find_user(users, running=False)):
+            raise _make_conflict(image, user, hard=False)
 
 
-def _one_repository(names: Sequence[Reference]) -> bool:
-    """At most one tag, and no digest of another repository."""
+def _is_one_repository(names: Sequence[Reference]) -> bool:
+    """Return whether the names are of one repository, with at most one tag."""
     tags = [reference for reference in names if reference.tag is not None]
     return len(tags) <= 1 and len({reference.name for reference in names}) <= 1
 
 
-def _first(users: Sequence[ImageUser], *, running: bool) -> ImageUser | None:
+def _find_user(users: Sequence[ImageUser], *, running: bool) -> ImageUser | None:
     return next((user for user in users if user.running == running), None)
 
 
-def _used(image: Digest, user: ImageUser, *, hard: bool) -> ImageInUse:
+def _make_conflict(image: Digest, user: ImageUser, *, hard: bool) -> ImageInUse:
     state = "running" if hard else "stopped"
     reason = f"image is being used by {state} container {short(user.container_id)}"
     return ImageInUse(image=image, hard=hard, reason=reason)

@@ -1,8 +1,8 @@
-"""From work that reports progress to the stream of progress objects that a client reads.
+"""Progress objects as Docker's clients parse them, and the stream that carries them.
 
-`read_progress` runs the work while its objects are read, and raises what it failed with after the
-last of them. When the reader leaves, the work is cancelled and its end awaited. A slow reader costs
-no memory: of a row's bars only the newest waits.
+Each is a plain dict: `status` with or without an `id` (the row of the client's display),
+`progressDetail` and the ready-made bar in `progress`; `stream` for plain lines; `aux` for programs.
+A slow reader costs no memory: only the newest bar of each row waits.
 """
 
 import asyncio
@@ -27,14 +27,14 @@ _WIDTH = 50
 
 
 def status(text: str, row: str | None = None) -> Progress:
-    """A line, or with `row` the state of one row."""
+    """Return a line of text, or with `row` the new state of that row."""
     if row is None:
         return {"status": text}
     return {"status": text, "progressDetail": {}, "id": row}
 
 
 def heading(text: str, row: str) -> Progress:
-    """`v1: Pulling from ns/app`: a row that never changes."""
+    """Return a row that never changes, such as `v1: Pulling from ns/app`."""
     return {"status": text, "id": row}
 
 
@@ -57,7 +57,7 @@ def aux(value: Any) -> Progress:
 
 
 def render(current: int, total: int) -> str:
-    """`[=====>     ]  36.35kB/1.982MB`, as pkg/jsonmessage does without a terminal."""
+    """Draw a bar such as `[=====>     ]  36.35kB/1.982MB`."""
     if total <= 0:
         return f"{human_size(current):>8}"
     filled = min(current * 100 // total // 2, _WIDTH)
@@ -129,6 +129,9 @@ class Bars:
 def read_progress(
     work: Callable[[Report], Awaitable[None]],
 ) -> AsyncGenerator[Progress, None]:
-    """See the module's docstring."""
+    """Run `work` while its progress is read; raise its failure after the last object.
+
+    If the reader leaves, the work is cancelled and its end awaited.
+    """
     queue = ProgressQueue()
     return read_while(partial(work, queue.put), queue.items(), queue.end)

@@ -41,17 +41,17 @@ class ImageSearch:
         filters: Filters | None = None,
         credentials: Credentials,
     ) -> list[SearchResult]:
-        """Raises InvalidArgument, SearchUnsupported, Unreachable."""
+        """Search a registry. Raises InvalidArgument, SearchUnsupported, Unreachable."""
         filters = filters or Filters()
         filters.check_keys(FILTERS)
         least_stars = max(map(_parse_stars, filters.get("stars")), default=0)
         limit = limit or DEFAULT_LIMIT
         if not 1 <= limit <= MAX_LIMIT:
             raise InvalidArgument(f"limit {limit} is outside the range of [1, {MAX_LIMIT}]")
-        domain, query = _where(term)
+        domain, query = _split_term(term)
         words = urlencode({"q": query, "n": limit})
         failure: Unreachable | None = None
-        waiting = self._endpoints(domain)
+        waiting = self._list_endpoints(domain)
         while waiting:
             endpoint = waiting.pop(0)
             try:
@@ -61,10 +61,10 @@ class ImageSearch:
                 waiting[:0] = await self._registries.reconsider(endpoint)
                 continue
             found = _parse(body, endpoint.host)
-            return [one for one in found if _wanted(one, filters, least_stars)]
+            return [one for one in found if _is_wanted(one, filters, least_stars)]
         raise failure or Internal("no index to search in")
 
-    def _endpoints(self, domain: str) -> list[Endpoint]:
+    def _list_endpoints(self, domain: str) -> list[Endpoint]:
         if self._is_docker_hub(domain):
             base = HUB_INDEX.removesuffix("/v1/")
             return [Endpoint(base, base.removeprefix("https://"))]
@@ -74,7 +74,7 @@ class ImageSearch:
         return domain == HUB_DOMAIN and not self._registries.settings.default
 
     async def _ask(self, domain: str, url: str, credentials: Credentials) -> bytes:
-        """Names and passwords go only where the transport lets credentials go."""
+        """Fetch a search result; send a password only where the transport allows it."""
         headers = {"X-Docker-Token": "true"}
         transport = self._registries.transport
         if credentials.registry_token:
@@ -89,8 +89,8 @@ class ImageSearch:
             return await read_capped(response, _ANSWER_BYTES)
 
 
-def _where(term: str) -> tuple[str, str]:
-    """Registry and the words to search for."""
+def _split_term(term: str) -> tuple[str, str]:
+    """Split a search term into the registry and the words to search for."""
     first, slash, rest = term.partition("/")
     if slash and ("." in first or ":" in first or first == "localhost"):
         return first, rest
@@ -107,7 +107,7 @@ def _parse(body: bytes, domain: str) -> list[SearchResult]:
         raise SearchUnsupported(registry=domain) from error
 
 
-def _wanted(found: SearchResult, filters: Filters, least_stars: int) -> bool:
+def _is_wanted(found: SearchResult, filters: Filters, least_stars: int) -> bool:
     if "is-official" in filters and found.is_official != filters.boolean("is-official"):
         return False
     if "is-automated" in filters and found.is_automated != filters.boolean("is-automated"):

@@ -18,7 +18,7 @@ RESULT = "result:"  # begins the id of such a note
 
 
 class _Entry(msgspec.Struct, frozen=True):
-    """What matters here of an entry of the cache."""
+    """The image of one entry of the build cache."""
 
     image: Digest
 
@@ -30,7 +30,7 @@ class BuildSteps:
     cache: Documents
 
     def among(self, images: Iterable[Image]) -> set[Digest]:
-        """Those that have no name either. Blocks."""
+        """Return the ids of the images that are only steps of builds. Blocks."""
         found = {
             image.id
             for image in images
@@ -41,11 +41,11 @@ class BuildSteps:
         return found - {key.removeprefix(RESULT) for key in self.cache.identifiers(RESULT)}
 
     def cached(self, images: Iterable[Image]) -> set[Digest]:
-        """Those that builds still find. Blocks."""
+        """Return the ids of the steps among the images that the build cache still has. Blocks."""
         found = self.among(images)
-        return found & set(self._made()) if found else found
+        return found & set(self._list_cached_images()) if found else found
 
-    def _made(self) -> Iterator[Digest]:
+    def _list_cached_images(self) -> Iterator[Digest]:
         for key, body in self.cache.all():
             if ":" not in key:  # the others are notes
                 with suppress(msgspec.MsgspecError):

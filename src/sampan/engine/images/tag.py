@@ -27,15 +27,14 @@ class Tagger:
         self._workers = workers
 
     async def tag(self, source: str, repo: str, tag: str = "") -> None:
-        """Raises NoSuchImage, InvalidReference; a name that is taken moves to this image."""
+        """Give an image one more name, taking it from another image if need be."""
         found = await self._workers.run(self._images.resolve_named, source)
         await self.give_name(found.image, new_name(repo, tag), top=found.top)
 
     async def give_name(
         self, image: Image, reference: Reference, *, top: Digest | None = None
     ) -> Image | None:
-        """Point `reference` at an image, and at what it was published as; the image that had the
-        name before, if there was another."""
+        """Point `reference` at an image and its `top`; return the name's earlier image, if any."""
         tag = partial(self._images.tag, top=top)
         previous = await self._workers.run(tag, reference, image.id)
         self._events.named("tag", image, reference.familiar)
@@ -43,7 +42,7 @@ class Tagger:
 
 
 def new_name(repo: str, tag: str = "") -> Reference:
-    """A name to give, with its tag (`latest` unless given). Raises InvalidArgument kinds."""
+    """Parse a name to give, with `latest` as default tag. Raises InvalidArgument."""
     reference = parse_reference(repo)
     if reference.digest is not None:
         raise DigestAsTag

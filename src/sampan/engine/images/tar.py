@@ -46,14 +46,14 @@ class DigestImport(InvalidArgument):
         super().__init__("cannot import digest reference")
 
 
-class ForeignSystem(InvalidArgument):
+class UnsupportedSystem(InvalidArgument):
     def __init__(self) -> None:
         super().__init__("operating system is not supported")
 
 
 @dataclass(frozen=True, slots=True)
 class _Wanted:
-    """What the imported image is to be, whatever is in the archive."""
+    """The config, history and name of an image that is being imported."""
 
     spec: ImageSpec
     entry: History
@@ -78,8 +78,8 @@ class Importer:
         message: str = "",
         platform: Platform | None = None,
     ) -> AsyncIterator[Progress]:
-        """A one-layer image of a file system archive; its id is the only progress object."""
-        wanted = _wanted(
+        """Make a one-layer image of a file system archive; yield its id as the only progress."""
+        wanted = _plan_import(
             "-", repo=repo, tag=tag, changes=changes, message=message, platform=platform
         )
         image = await self._store(chunks, wanted)
@@ -95,8 +95,8 @@ class Importer:
         message: str = "",
         platform: Platform | None = None,
     ) -> AsyncIterator[Progress]:
-        """The same of an archive that a web server has."""
-        wanted = _wanted(
+        """Download a file system archive and make a one-layer image of it, yielding progress."""
+        wanted = _plan_import(
             source, repo=repo, tag=tag, changes=changes, message=message, platform=platform
         )
         url = complete_url(source)
@@ -104,7 +104,7 @@ class Importer:
         async def work(report: Report) -> None:
             async with self.archives.open(url) as archive:
                 report(status(f"Downloading from {hide_in_address(url)}"))
-                image = await self._store(_counted(archive, report), wanted)
+                image = await self._store(_count_progress(archive, report), wanted)
             report(status(image.id))
 
         async with aclosing(read_progress(work)) as items:
@@ -135,8 +135,10 @@ class Loader:
         quiet: bool = False,
         platforms: Sequence[Platform] = (),
     ) -> AsyncGenerator[Progress, None]:
-        """All images of an archive; `platforms`: no others. A failure is the last object: clients
-        look for it there."""
+        """Load an archive's images, or only those of `platforms`, yielding progress.
+
+        A failure is yielded as the last object, where clients look for it.
+        """
 
         async def work(report: Report) -> None:
             on_layer = None if quiet else layer_bars(report)
@@ -145,7 +147,7 @@ class Loader:
             )
             for one in loaded:
                 self.events.named("load", one.image, one.image.id)
-                for line in _lines(one):
+                for line in _describe_loaded(one):
                     report(stream(line))
 
         async with aclosing(read_progress(work)) as items:
@@ -172,8 +174,10 @@ class Saver:
         platforms: Sequence[Platform] = (),
         outlet: Outlet | None = None,
     ) -> AsyncGenerator[bytes, None]:
-        """One archive of all, or of these platforms alone; as bridge.produced gives it. Raises
-        NoSuchImage, PlatformMismatch before the first byte."""
+        """Yield one archive of the named images, or only of their `platforms`.
+
+        Raises NoSuchImage, PlatformMismatch before the first byte.
+        """
         wanted = await self.workers.run(self._resolve, names, platforms)
         plain, published = await self.workers.run(self._sort, wanted)
         async with aclosing(
@@ -187,7 +191,7 @@ class Saver:
     def _sort(
         self, wanted: Sequence[tuple[Named, list[Reference]]]
     ) -> tuple[list[tuple[Image, list[Reference]]], list[PublishedCopy]]:
-        """Those that are written anew, and those that go out as they were published."""
+        """Split images into those written with plain layers and those copied as published."""
         plain, published = [], []
         for found, references in wanted:
             copy = find_copy(self.images, self.content, found, references)
@@ -200,23 +204,25 @@ class Saver:
     def _resolve(
         self, names: Sequence[str], platforms: Sequence[Platform]
     ) -> list[tuple[Named, list[Reference]]]:
-        """Each image once, with the names under which it was asked for."""
+        """Return each requested image once, with the names under which it was requested."""
         found: dict[tuple[Digest, Digest | None], tuple[Named, list[Reference]]] = {}
         for name in names:
             for one, reference in self._resolve_one(name):
-                for chosen in self._of_platforms(name, one, platforms):
+                for chosen in self._select_platforms(name, one, platforms):
                     key = chosen.image.id, chosen.top
                     _, references = found.setdefault(key, (chosen, []))
                     if reference is not None and reference not in references:
                         references.append(reference)
         return list(found.values())
 
-    def _of_platforms(self, name: str, found: Named, platforms: Sequence[Platform]) -> list[Named]:
+    def _select_platforms(
+        self, name: str, found: Named, platforms: Sequence[Platform]
+    ) -> list[Named]:
         chosen = [self.images.for_platform(name, found, platform) for platform in platforms]
         return [Named(one.image, self.images.tops.manifest_of(one)) for one in chosen] or [found]
 
     def _resolve_one(self, name: str) -> list[tuple[Named, Reference | None]]:
-        """A name without tag stands for all tags of the repository."""
+        """Return the images that a name means: without a tag, all tags of its repository."""
         try:
             reference = parse_reference(name)
         except (InvalidReference, IdentifierAsName):
@@ -255,7 +261,8 @@ def layer_bars(report: Report) -> Callable[[str, int, int], None]:
     return show
 
 
-async def _counted(archive: RemoteArchive, report: Report) -> AsyncIterator[bytes]:
+async def _count_progress(archive: RemoteArchive, report: Report) -> AsyncIterator[bytes]:
+    """Yield an archive's chunks, and report their progress."""
     bars, done = Bars(report), 0
     async for chunk in archive.chunks:
         done += len(chunk)
@@ -263,7 +270,7 @@ async def _counted(archive: RemoteArchive, report: Report) -> AsyncIterator[byte
         yield chunk
 
 
-def _wanted(
+def _plan_import(
     source: str,
     *,
     repo: str,
@@ -275,7 +282,7 @@ def _wanted(
     reference = _import_name(repo, tag) if repo else None
     target = platform or host_platform()
     if target.os != "linux":
-        raise ForeignSystem
+        raise UnsupportedSystem
     created = gotime.format_ns(gotime.now_ns())
     comment = message or f"Imported from {hide_in_address(source)}"
     spec = ImageSpec(
@@ -296,7 +303,7 @@ def _import_name(repo: str, tag: str) -> Reference:
     return new_name(repo, tag)
 
 
-def _lines(loaded: Loaded) -> list[str]:
+def _describe_loaded(loaded: Loaded) -> list[str]:
     lines = [
         f"The image {reference.familiar} already exists, renaming the old one with ID {before} "
         "to empty string\n"

@@ -1,4 +1,4 @@
-"""Who uses an image: asked of the containers, which this package doesn't know."""
+"""The containers that use an image, which this package asks for without knowing them."""
 
 from collections.abc import Sequence
 from typing import Protocol

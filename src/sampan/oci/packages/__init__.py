@@ -1,1 +1,1 @@
-"""Which packages there are in an image, told by its files. Pure."""
+"""Finds the packages in an image by reading its files. Pure."""

@@ -12,9 +12,9 @@ _ORIGIN = re.compile(r"(?P<name>\S+)(?: \((?P<version>[^)]+)\))?")  # dpkg: open
 
 
 def read_dpkg(text: str, source: str) -> Iterator[Package]:
-    """Only what is installed; distroless images have no status at all."""
+    """Yield the installed packages of a dpkg status file; distroless ones have no Status."""
     for paragraph in re.split(r"\n\s*\n", text):
-        fields = _fields(paragraph, ": ")
+        fields = _parse_fields(paragraph, ": ")
         if fields.get("Package") and fields.get("Status", "installed").endswith("installed"):
             origin = _ORIGIN.match(fields.get("Source", ""))
             yield Package(
@@ -30,7 +30,7 @@ def read_dpkg(text: str, source: str) -> Iterator[Package]:
 
 def read_apk(text: str, source: str) -> Iterator[Package]:
     for paragraph in text.split("\n\n"):
-        fields = _fields(paragraph, ":")
+        fields = _parse_fields(paragraph, ":")
         if fields.get("P"):
             name, version = fields["P"], fields.get("V", "")
             licence, architecture = fields.get("L", ""), fields.get("A", "")
@@ -38,7 +38,7 @@ def read_apk(text: str, source: str) -> Iterator[Package]:
 
 
 def read_python(text: str, source: str) -> Iterator[Package]:
-    fields = _fields(text.partition("\n\n")[0], ": ")
+    fields = _parse_fields(text.partition("\n\n")[0], ": ")
     if fields.get("Name"):
         licence = fields.get("License-Expression", "")
         name = normalise_python(fields["Name"])
@@ -67,7 +67,7 @@ def read_npm(text: str, source: str) -> Iterator[Package]:
 
 
 def read_maven(text: str, source: str) -> Iterator[Package]:
-    fields = _fields(text, "=")
+    fields = _parse_fields(text, "=")
     if fields.get("artifactId"):
         name = f"{fields.get('groupId', '')}/{fields['artifactId']}".lstrip("/")
         yield Package("maven", name, fields.get("version", ""), source=source)
@@ -79,8 +79,8 @@ def read_gem(file_name: str, source: str) -> Iterator[Package]:
         yield Package("gem", match["name"], match["version"], source=source)
 
 
-def _fields(text: str, separator: str) -> dict[str, str]:
-    """Lines `name: value`; what goes on in a further line isn't of interest."""
+def _parse_fields(text: str, separator: str) -> dict[str, str]:
+    """Parse lines of `name: value`, ignoring continuation lines."""
     found: dict[str, str] = {}
     for line in text.splitlines():
         name, there, value = line.partition(separator)

@@ -1,11 +1,11 @@
-"""Which files of an image say what packages there are, and their reading.
+"""Finds and reads the files of an image that list packages.
 
 dpkg   var/lib/dpkg/status, status.d/*      apk    lib/apk/db/installed
 rpm    rpmdb.sqlite, Packages[.db]          go     programs themselves
 pip    *.dist-info/METADATA, *.egg-info     npm    node_modules/*/package.json
 maven  pom.properties in *.jar, *.war       gem    specifications/*.gemspec (by their names)
 
-Paths are those in the image, without a slash before them.
+Paths are those in the image, without a leading slash.
 """
 
 import io
@@ -80,7 +80,7 @@ def _of_text(read: Callable[[str, str], Iterator[Package]] | None) -> Read | Non
 
 
 def _read_jar(data: bytes, path: str, depth: int = 1) -> Iterator[Package]:
-    """The libraries that an archive was made of, or has in it (BOOT-INF/lib, WEB-INF/lib)."""
+    """Yield the libraries that an archive was made of or contains (BOOT-INF/lib, WEB-INF/lib)."""
     try:
         archive = zipfile.ZipFile(io.BytesIO(data))
     except _DAMAGED:
@@ -98,6 +98,6 @@ def _read_jar(data: bytes, path: str, depth: int = 1) -> Iterator[Package]:
 
 
 def read_release(data: bytes) -> dict[str, str]:
-    """The fields of etc/os-release."""
+    """Parse the fields of etc/os-release."""
     pairs = (line.partition("=") for line in data.decode("utf-8", "replace").splitlines())
     return {name: value.strip("\"'") for name, _, value in pairs}

@@ -17,7 +17,7 @@ _FRAME = 16  # the modules stand between two marks
 
 
 def read_go(blocks: Iterable[bytes], source: str) -> Iterator[Package]:
-    """`blocks`: the program's bytes."""
+    """Yield the modules that a Go program, given as blocks of bytes, was built from."""
     for texts in _find_texts(blocks):
         version, modules = texts
         if version.startswith("go1"):
@@ -40,7 +40,7 @@ def _make(row: list[str], source: str) -> Package:
 
 
 def _find_texts(blocks: Iterable[bytes]) -> Iterator[tuple[str, str]]:
-    """After each magic; the texts may go over several blocks."""
+    """Yield the two texts after each build-info magic; they may span several blocks."""
     kept = b""
     for block in blocks:
         kept += block
@@ -56,7 +56,7 @@ def _find_texts(blocks: Iterable[bytes]) -> Iterator[tuple[str, str]]:
 
 
 def _read_texts(data: bytes) -> tuple[str, str] | None:
-    """None while bytes are missing."""
+    """Read the two texts of the build info; return None while bytes are missing."""
     if len(data) < _HEAD:
         return None
     if not data[15] & _INLINE:
@@ -69,7 +69,7 @@ def _read_texts(data: bytes) -> tuple[str, str] | None:
 
 
 def _read_text(data: bytes, at: int) -> tuple[bytes, int]:
-    """Length as a varint, then the bytes. The end is 0 while some are missing."""
+    """Read a text after its varint length; return it and its end, 0 while bytes are missing."""
     length = shift = 0
     for at_next in range(at, min(at + 5, len(data))):
         length |= (data[at_next] & 0x7F) << shift

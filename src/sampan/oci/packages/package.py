@@ -23,7 +23,7 @@ class Package:
     origin_version: str = ""
 
     def purl(self, distribution: str, release: str) -> str:
-        """`distribution` and `release` are ID and VERSION_ID in os-release."""
+        """Return the package URL; the arguments are ID and VERSION_ID of os-release."""
         name, version = quote(self.name, safe="/"), self.version
         details = {"arch": self.architecture}
         if self.kind in {"deb", "apk", "rpm"}:

@@ -32,9 +32,9 @@ _INLINE, _ELSEWHERE = 1, 3  # where a value is
 
 def read_rpm(data: bytes, source: str) -> Iterator[Package]:
     if data.startswith(_SQLITE):
-        headers = _of_sqlite(data)
+        headers = _read_sqlite(data)
     else:
-        headers = _of_ndb(data) if data.startswith(_NDB) else _of_berkeley(data)
+        headers = _read_ndb(data) if data.startswith(_NDB) else _read_berkeley(data)
     for header in headers:
         fields = _read_header(header)
         name = str(fields.get(_NAME, ""))
@@ -53,7 +53,7 @@ def read_rpm(data: bytes, source: str) -> Iterator[Package]:
         )
 
 
-def _of_sqlite(data: bytes) -> Iterator[bytes]:
+def _read_sqlite(data: bytes) -> Iterator[bytes]:
     plain = data[:18] + b"\x01\x01" + data[20:]  # else a database with a log wants its file
     with closing(sqlite3.connect(":memory:")) as connection, suppress(sqlite3.Error):
         connection.deserialize(plain)
@@ -64,7 +64,7 @@ def _of_sqlite(data: bytes) -> Iterator[bytes]:
                 yield blob
 
 
-def _of_ndb(data: bytes) -> Iterator[bytes]:
+def _read_ndb(data: bytes) -> Iterator[bytes]:
     if len(data) < 2 * _SLOT_SIZE:
         return
     pages = int.from_bytes(data[12:16], "little")
@@ -77,8 +77,8 @@ def _of_ndb(data: bytes) -> Iterator[bytes]:
             yield data[start + 16 : start + 16 + size]
 
 
-def _of_berkeley(data: bytes) -> Iterator[bytes]:
-    """The values of a hash; of a damaged one those that can be read."""
+def _read_berkeley(data: bytes) -> Iterator[bytes]:
+    """Yield the readable values of a Berkeley DB hash file."""
     order = next((one for one in "<>" if data[12:16] == struct.pack(f"{one}I", _HASH)), "")
     if not order or len(data) < _PAGE // 8:
         return
@@ -99,7 +99,7 @@ def _of_berkeley(data: bytes) -> Iterator[bytes]:
 
 
 def _join_pages(data: bytes, header: struct.Struct, size: int, number: int, length: int) -> bytes:
-    """A value that is longer than a page."""
+    """Join a value that spans several overflow pages."""
     found = bytearray()
     while number and len(found) < length and (number + 1) * size <= len(data):
         start = number * size
@@ -113,7 +113,7 @@ def _join_pages(data: bytes, header: struct.Struct, size: int, number: int, leng
 
 
 def _read_header(header: bytes) -> dict[int, str | int]:
-    """The fields that are asked for; of a damaged header those before the damage."""
+    """Return the fields of an rpm header by tag; of a damaged one those before the damage."""
     found: dict[int, str | int] = {}
     with suppress(struct.error):
         count, _size = _COUNTS.unpack_from(header)

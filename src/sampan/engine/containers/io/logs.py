@@ -95,7 +95,9 @@ class LogReading(ContainerVerb):
                 else self._follow(container, path, options)
             )
             async for batch in live:
-                yield render.batch(batch)
+                chunk = render.batch(batch)
+                batch.clear()  # the generators hold it for as long as the client doesn't read
+                yield chunk
             return
         batches = _read_stored(path, options)
         while chunk := await self.workers.run(render.render_next, batches):
