@@ -4,12 +4,10 @@
 new daemon are: the old engine's objects are dropped without a goodbye, a new one restores.
 """
 
-import asyncio
 import json
 import os
 import socket
 import tempfile
-from collections.abc import Awaitable, Callable
 from io import BytesIO
 from pathlib import Path
 
@@ -304,30 +302,19 @@ class World:
         CgroupLayout.detect().remove(self.paths.cgroup_parent)
 
 
-Scenario = Callable[[World], Awaitable[None]]
-
-
 @pytest.fixture
-def play() -> Callable[[Scenario], None]:
-    """Run a scenario in a world that is taken down afterwards, with those reborn from it."""
-
-    def run(scenario: Scenario) -> None:
-        with tempfile.TemporaryDirectory(prefix="sampan-test-") as folder:
-            asyncio.run(_play(Path(folder), scenario))
-
-    return run
-
-
-async def _play(home: Path, scenario: Scenario) -> None:
-    world = World(home)
-    await world.open()
-    try:
-        world.add_busybox()
-        await world.restorer.restore()
-        await scenario(world)
-    finally:
-        while world.successor is not None:
-            world = world.successor
-        if world.dead:
-            world = await world.reborn()
-        await world.close()
+async def world():
+    """A world that is taken down afterwards, with those reborn from it."""
+    with tempfile.TemporaryDirectory(prefix="sampan-test-") as folder:
+        world = World(Path(folder))
+        await world.open()
+        try:
+            world.add_busybox()
+            await world.restorer.restore()
+            yield world
+        finally:
+            while world.successor is not None:
+                world = world.successor
+            if world.dead:
+                world = await world.reborn()
+            await world.close()

@@ -7,86 +7,71 @@ import pytest
 from integration.containers.waiting import eventually
 from sampan.wire.containers import RestartSettings
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 
-def test_on_failure_restarts_so_many_times(play):
-    async def scenario(world):
-        policy = RestartSettings(Name="on-failure", MaximumRetryCount=2)
-        identifier = await world.run("sh", "-c", "echo try; exit 1", RestartPolicy=policy)
-        await eventually(lambda: world.story(identifier).count("die") == 3)
-        await eventually(lambda: world.registry.get(identifier).state.status == "exited")
-        await asyncio.sleep(0.5)
-        container = world.registry.get(identifier)
-        assert (container.restart_count, container.state.exit_code) == (2, 1)
-        assert world.log(identifier) == "try\ntry\ntry\n"
-
-    play(scenario)
+async def test_on_failure_restarts_so_many_times(world):
+    policy = RestartSettings(Name="on-failure", MaximumRetryCount=2)
+    identifier = await world.run("sh", "-c", "echo try; exit 1", RestartPolicy=policy)
+    await eventually(lambda: world.story(identifier).count("die") == 3)
+    await eventually(lambda: world.registry.get(identifier).state.status == "exited")
+    await asyncio.sleep(0.5)
+    container = world.registry.get(identifier)
+    assert (container.restart_count, container.state.exit_code) == (2, 1)
+    assert world.log(identifier) == "try\ntry\ntry\n"
 
 
-def test_a_stop_ends_what_a_policy_would_go_on_with(play):
-    async def scenario(world):
-        policy = RestartSettings(Name="always")
-        identifier = await world.run("sh", "-c", "sleep 0.1", RestartPolicy=policy)
-        await eventually(lambda: world.story(identifier).count("start") == 3)
-        await world.stopper.stop(identifier, 0)
-        starts = world.story(identifier).count("start")
-        await asyncio.sleep(1)
-        assert world.registry.get(identifier).state.status == "exited"
-        assert world.story(identifier).count("start") == starts
-
-    play(scenario)
+async def test_a_stop_ends_what_a_policy_would_go_on_with(world):
+    policy = RestartSettings(Name="always")
+    identifier = await world.run("sh", "-c", "sleep 0.1", RestartPolicy=policy)
+    await eventually(lambda: world.story(identifier).count("start") == 3)
+    await world.stopper.stop(identifier, 0)
+    starts = world.story(identifier).count("start")
+    await asyncio.sleep(1)
+    assert world.registry.get(identifier).state.status == "exited"
+    assert world.story(identifier).count("start") == starts
 
 
 @pytest.mark.parametrize("pause_s", [0, 0.01, 0.03, 0.06, 0.1, 0.15])
-def test_a_stop_at_any_moment_of_a_restart_holds(play, pause_s):
-    async def scenario(world):
-        policy = RestartSettings(Name="always")
-        identifier = await world.run("true", RestartPolicy=policy)
-        await eventually(lambda: world.story(identifier).count("die") == 2)
-        await asyncio.sleep(pause_s)
-        await world.stopper.stop(identifier, 0)
-        state = world.registry.get(identifier).state
-        assert (state.status, state.restarting) == ("exited", False)
-        starts = world.story(identifier).count("start")
-        await asyncio.sleep(0.7)
-        assert world.story(identifier).count("start") == starts
-
-    play(scenario)
+async def test_a_stop_at_any_moment_of_a_restart_holds(world, pause_s):
+    policy = RestartSettings(Name="always")
+    identifier = await world.run("true", RestartPolicy=policy)
+    await eventually(lambda: world.story(identifier).count("die") == 2)
+    await asyncio.sleep(pause_s)
+    await world.stopper.stop(identifier, 0)
+    state = world.registry.get(identifier).state
+    assert (state.status, state.restarting) == ("exited", False)
+    starts = world.story(identifier).count("start")
+    await asyncio.sleep(0.7)
+    assert world.story(identifier).count("start") == starts
 
 
 @pytest.mark.parametrize("name", ["KILL", "TERM"])
-def test_kill_reaches_a_run_that_a_policy_is_just_starting(play, name):
-    async def scenario(world):
-        policy = RestartSettings(Name="always")
-        command = "trap exit TERM; test -e /again || { touch /again; exit 1; }; sleep 60 & wait"
-        identifier = await world.run("sh", "-c", command, RestartPolicy=policy)
-        await eventually(lambda: world.registry.get(identifier).state.restarting)
-        async with world.registry.lock(identifier):
-            await asyncio.sleep(0.3)  # the pause is over: the start waits for the lock
-            killing = asyncio.create_task(world.stopper.kill(identifier, name))
-            await asyncio.sleep(0.1)
-        await killing
-        await eventually(lambda: world.registry.get(identifier).state.status == "exited")
-
-    play(scenario)
+async def test_kill_reaches_a_run_that_a_policy_is_just_starting(world, name):
+    policy = RestartSettings(Name="always")
+    command = "trap exit TERM; test -e /again || { touch /again; exit 1; }; sleep 60 & wait"
+    identifier = await world.run("sh", "-c", command, RestartPolicy=policy)
+    await eventually(lambda: world.registry.get(identifier).state.restarting)
+    async with world.registry.lock(identifier):
+        await asyncio.sleep(0.3)  # the pause is over: the start waits for the lock
+        killing = asyncio.create_task(world.stopper.kill(identifier, name))
+        await asyncio.sleep(0.1)
+    await killing
+    await eventually(lambda: world.registry.get(identifier).state.status == "exited")
 
 
 @pytest.mark.parametrize("verb", ["stop", "kill", "remove"])
-def test_a_wish_that_is_being_written_while_a_policy_decides_holds(play, verb):
-    async def scenario(world):
-        policy = RestartSettings(Name="always")
-        identifier = await world.run("sh", "-c", "sleep 0.2; exit 1", RestartPolicy=policy)
-        async with world.registry.lock(identifier):
-            await asyncio.sleep(0.7)  # it has ended: what handles that waits for the lock
-            if verb == "remove":
-                wish = asyncio.create_task(world.remover.remove(identifier, force=True))
-            else:
-                wish = asyncio.create_task(getattr(world.stopper, verb)(identifier))
-            await asyncio.sleep(0)
-        await wish
-        starts = world.story(identifier).count("start")
-        await asyncio.sleep(0.7)
-        assert world.story(identifier).count("start") == starts
-
-    play(scenario)
+async def test_a_wish_that_is_being_written_while_a_policy_decides_holds(world, verb):
+    policy = RestartSettings(Name="always")
+    identifier = await world.run("sh", "-c", "sleep 0.2; exit 1", RestartPolicy=policy)
+    async with world.registry.lock(identifier):
+        await asyncio.sleep(0.7)  # it has ended: what handles that waits for the lock
+        if verb == "remove":
+            wish = asyncio.create_task(world.remover.remove(identifier, force=True))
+        else:
+            wish = asyncio.create_task(getattr(world.stopper, verb)(identifier))
+        await asyncio.sleep(0)
+    await wish
+    starts = world.story(identifier).count("start")
+    await asyncio.sleep(0.7)
+    assert world.story(identifier).count("start") == starts

@@ -15,206 +15,167 @@ from sampan.runtime.tasks import TaskService
 from sampan.store.metadata import Documents
 from sampan.wire.containers import PortBinding, RestartSettings
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 
-def test_running_containers_are_adopted_with_ports_and_log(play):
-    async def scenario(world):
-        bindings = {"80/tcp": [PortBinding(HostIp="127.0.0.1")]}
-        script = "i=0; while :; do i=$((i+1)); echo $i; sleep 0.1; done"
-        identifier = await world.run("sh", "-c", script, name="kept", PortBindings=bindings)
-        before = world.registry.get(identifier)
-        world = await world.reborn()
-        after = world.registry.get("kept")
-        assert after.state.pid == before.state.pid
-        assert after.ports == before.ports
-        lines = len(world.log(identifier).splitlines())
-        await eventually(lambda: len(world.log(identifier).splitlines()) > lines + 3)
-        numbers = [int(line) for line in world.log(identifier).splitlines()]
-        assert numbers == list(range(1, len(numbers) + 1))
-        second = await world.run("true")
-        assert await world.ended(second) == 0
-        await world.stopper.stop("kept", 0)
-        assert world.registry.get("kept").state.exit_code == 137
-        await world.remover.remove("kept")
-
-    play(scenario)
+async def test_running_containers_are_adopted_with_ports_and_log(world):
+    bindings = {"80/tcp": [PortBinding(HostIp="127.0.0.1")]}
+    script = "i=0; while :; do i=$((i+1)); echo $i; sleep 0.1; done"
+    identifier = await world.run("sh", "-c", script, name="kept", PortBindings=bindings)
+    before = world.registry.get(identifier)
+    world = await world.reborn()
+    after = world.registry.get("kept")
+    assert after.state.pid == before.state.pid
+    assert after.ports == before.ports
+    lines = len(world.log(identifier).splitlines())
+    await eventually(lambda: len(world.log(identifier).splitlines()) > lines + 3)
+    numbers = [int(line) for line in world.log(identifier).splitlines()]
+    assert numbers == list(range(1, len(numbers) + 1))
+    second = await world.run("true")
+    assert await world.ended(second) == 0
+    await world.stopper.stop("kept", 0)
+    assert world.registry.get("kept").state.exit_code == 137
+    await world.remover.remove("kept")
 
 
-def test_ends_that_nobody_saw_are_recorded(play):
-    async def scenario(world):
-        ended = await world.run("sh", "-c", "sleep 0.5; exit 7")
-        removed = await world.run("sh", "-c", "sleep 0.5; exit 8", AutoRemove=True)
-        policy = RestartSettings(Name="on-failure")
-        again = await world.run("sh", "-c", "echo up; sleep 0.5; exit 9", RestartPolicy=policy)
-        await world.die()
-        await asyncio.sleep(1)
-        world = await world.reborn()
-        state = world.registry.get(ended).state
-        assert (state.status, state.exit_code) == ("exited", 7)
-        assert world.registry.find(removed) is None
-        assert not world.paths.home(removed).exists()
-        assert not world.snapshots.exists(removed)
-        await eventually(lambda: world.log(again).count("up") >= 2)
-
-    play(scenario)
+async def test_ends_that_nobody_saw_are_recorded(world):
+    ended = await world.run("sh", "-c", "sleep 0.5; exit 7")
+    removed = await world.run("sh", "-c", "sleep 0.5; exit 8", AutoRemove=True)
+    policy = RestartSettings(Name="on-failure")
+    again = await world.run("sh", "-c", "echo up; sleep 0.5; exit 9", RestartPolicy=policy)
+    await world.die()
+    await asyncio.sleep(1)
+    world = await world.reborn()
+    state = world.registry.get(ended).state
+    assert (state.status, state.exit_code) == ("exited", 7)
+    assert world.registry.find(removed) is None
+    assert not world.paths.home(removed).exists()
+    assert not world.snapshots.exists(removed)
+    await eventually(lambda: world.log(again).count("up") >= 2)
 
 
-def test_a_reboot_ends_everything_and_policies_start_again(play):
-    async def scenario(world):
-        plain = await world.run("sleep", "60")
-        always = await world.run("sleep", "60", RestartPolicy=RestartSettings(Name="always"))
-        unless = await world.create(
-            "sleep", "60", RestartPolicy=RestartSettings(Name="unless-stopped")
-        )
-        await world.starter.start(unless)
-        await world.stopper.stop(unless, 0)
-        temporary = await world.run("sleep", "60", AutoRemove=True)
-        await world.die()
-        for container in world.registry.list():
-            if container.state.pid:
-                os.kill(container.state.pid, 9)
-        folders = [world.paths.task_dir(one) for one in (plain, always, temporary)]
-        await eventually(lambda: all((folder / "exit.json").exists() for folder in folders))
-        for folder in folders:  # the exec root is empty after a reboot
-            shutil.rmtree(folder, ignore_errors=True)
-        world = await world.reborn()
-        assert world.registry.get(plain).state.exit_code == 137
-        assert world.registry.get(plain).state.status == "exited"
-        assert world.registry.find(temporary) is None
-        await eventually(lambda: world.registry.get(always).state.status == "running")
-        assert world.registry.get(unless).state.status == "exited"
-
-    play(scenario)
+async def test_a_reboot_ends_everything_and_policies_start_again(world):
+    plain = await world.run("sleep", "60")
+    always = await world.run("sleep", "60", RestartPolicy=RestartSettings(Name="always"))
+    unless = await world.create("sleep", "60", RestartPolicy=RestartSettings(Name="unless-stopped"))
+    await world.starter.start(unless)
+    await world.stopper.stop(unless, 0)
+    temporary = await world.run("sleep", "60", AutoRemove=True)
+    await world.die()
+    for container in world.registry.list():
+        if container.state.pid:
+            os.kill(container.state.pid, 9)
+    folders = [world.paths.task_dir(one) for one in (plain, always, temporary)]
+    await eventually(lambda: all((folder / "exit.json").exists() for folder in folders))
+    for folder in folders:  # the exec root is empty after a reboot
+        shutil.rmtree(folder, ignore_errors=True)
+    world = await world.reborn()
+    assert world.registry.get(plain).state.exit_code == 137
+    assert world.registry.get(plain).state.status == "exited"
+    assert world.registry.find(temporary) is None
+    await eventually(lambda: world.registry.get(always).state.status == "running")
+    assert world.registry.get(unless).state.status == "exited"
 
 
-def test_volumes_and_logs_are_found_after_the_data_root_has_moved(play, monkeypatch):
+async def test_volumes_and_logs_are_found_after_the_data_root_has_moved(world, monkeypatch):
     def refuse(*_):
         raise OSError(28, "No space left on device")
 
-    async def scenario(world):
-        script = "cat /data/file; echo kept > /data/file"
-        container = await world.run("sh", "-c", script, Binds=["v1:/data"])
-        await world.ended(container)
-        await world.die()
-        moved = world.home / "disk"
-        moved.mkdir()
-        (world.home / "data").rename(moved / "data")
-        world.home = moved
-        with monkeypatch.context() as patched:
-            patched.setattr(Documents, "put", refuse)  # the new disk is full already
-            world = await world.reborn()
-        await world.starter.start(container)
-        assert await world.ended(container) == 0
-        assert "kept\n" in world.log(container)
-        record = world.registry.get(container)
-        assert record.mounts[0].source == f"{moved}/data/volumes/v1/_data"
-        assert record.log_path == str(world.paths.log(container))
-
-    play(scenario)
-
-
-def test_always_starts_again_even_after_a_manual_stop(play):
-    async def scenario(world):
-        always = await world.run("sleep", "60", RestartPolicy=RestartSettings(Name="always"))
-        await world.stopper.stop(always, 0)
+    script = "cat /data/file; echo kept > /data/file"
+    container = await world.run("sh", "-c", script, Binds=["v1:/data"])
+    await world.ended(container)
+    await world.die()
+    moved = world.home / "disk"
+    moved.mkdir()
+    (world.home / "data").rename(moved / "data")
+    world.home = moved
+    with monkeypatch.context() as patched:
+        patched.setattr(Documents, "put", refuse)  # the new disk is full already
         world = await world.reborn()
-        await eventually(lambda: world.registry.get(always).state.status == "running")
-
-    play(scenario)
-
-
-def test_a_start_that_was_not_committed_is_undone(play):
-    async def scenario(world):
-        kept = await world.create("sleep", "60")
-        temporary = await world.create("sleep", "60", AutoRemove=True)
-        before = {one: world.registry.get(one) for one in (kept, temporary)}
-        for one in before:
-            await world.starter.start(one)
-        pid = world.registry.get(kept).state.pid
-        for one, container in before.items():  # the daemon died between launch and commit
-            await world.registry.update(one, lambda _, was=container: was)
-        world = await world.reborn()
-        assert world.registry.get(kept).state.status == "created"
-        assert world.registry.find(temporary) is None
-        assert not (world.paths.task_dir(kept)).exists()
-        await eventually(lambda: not _alive(pid))
-        await world.starter.start(kept)
-        assert world.registry.get(kept).state.status == "running"
-
-    play(scenario)
+    await world.starter.start(container)
+    assert await world.ended(container) == 0
+    assert "kept\n" in world.log(container)
+    record = world.registry.get(container)
+    assert record.mounts[0].source == f"{moved}/data/volumes/v1/_data"
+    assert record.log_path == str(world.paths.log(container))
 
 
-def test_an_uncommitted_start_may_end_before_it_is_undone(play, monkeypatch):
-    async def scenario(world):
-        temporary = await world.create("sleep", "60", AutoRemove=True)
-        before = world.registry.get(temporary)
-        await world.starter.start(temporary)
-        pid = world.registry.get(temporary).state.pid
-        await world.registry.update(temporary, lambda _: before)
-        reach = Restorer._reach
+async def test_a_start_that_was_not_committed_is_undone(world):
+    kept = await world.create("sleep", "60")
+    temporary = await world.create("sleep", "60", AutoRemove=True)
+    before = {one: world.registry.get(one) for one in (kept, temporary)}
+    for one in before:
+        await world.starter.start(one)
+    pid = world.registry.get(kept).state.pid
+    for one, container in before.items():  # the daemon died between launch and commit
+        await world.registry.update(one, lambda _, was=container: was)
+    world = await world.reborn()
+    assert world.registry.get(kept).state.status == "created"
+    assert world.registry.find(temporary) is None
+    assert not (world.paths.task_dir(kept)).exists()
+    await eventually(lambda: not _alive(pid))
+    await world.starter.start(kept)
+    assert world.registry.get(kept).state.status == "running"
 
-        async def reach_and_end(restorer):
-            found = await reach(restorer)
-            os.kill(pid, signal.SIGKILL)
-            await found[temporary].wait()
-            return found
 
-        monkeypatch.setattr(Restorer, "_reach", reach_and_end)
-        world = await world.reborn()
-        assert world.registry.find(temporary) is None
+async def test_an_uncommitted_start_may_end_before_it_is_undone(world, monkeypatch):
+    temporary = await world.create("sleep", "60", AutoRemove=True)
+    before = world.registry.get(temporary)
+    await world.starter.start(temporary)
+    pid = world.registry.get(temporary).state.pid
+    await world.registry.update(temporary, lambda _: before)
+    reach = Restorer._reach
 
-    play(scenario)
+    async def reach_and_end(restorer):
+        found = await reach(restorer)
+        os.kill(pid, signal.SIGKILL)
+        await found[temporary].wait()
+        return found
+
+    monkeypatch.setattr(Restorer, "_reach", reach_and_end)
+    world = await world.reborn()
+    assert world.registry.find(temporary) is None
 
 
 def _alive(pid: int | str) -> bool:
     return Path(f"/proc/{pid}").exists()
 
 
-def test_leftovers_without_a_record_are_cleaned(play):
-    async def scenario(world):
-        identifier = await world.run("sleep", "60")
-        container = world.registry.get(identifier)
-        await world.stopper.stop(identifier, 0)
-        await world.rootfs.acquire(identifier)  # as if mounted when the daemon died
-        await world.workers.run(world.registry._documents.remove, identifier)
+async def test_leftovers_without_a_record_are_cleaned(world):
+    identifier = await world.run("sleep", "60")
+    container = world.registry.get(identifier)
+    await world.stopper.stop(identifier, 0)
+    await world.rootfs.acquire(identifier)  # as if mounted when the daemon died
+    await world.workers.run(world.registry._documents.remove, identifier)
+    world = await world.reborn()
+    assert world.registry.find(identifier) is None
+    assert not world.paths.home(container.id).exists()
+    assert not world.paths.rootfs(container.id).exists()
+    assert not world.snapshots.exists(container.id)
+
+
+async def test_an_interrupted_removal_is_finished(world):
+    identifier = await world.create("true")
+    await world.registry.update(identifier, record.removing)
+    world = await world.reborn()
+    assert world.registry.find(identifier) is None
+    assert not world.paths.home(identifier).exists()
+
+
+async def test_one_that_can_not_be_restored_keeps_nobody_down_and_loses_nothing(world, monkeypatch):
+    lost, other = await world.run("sleep", "60"), await world.run("sleep", "60")
+    adopt = TaskService.adopt
+
+    async def refuse(tasks, task_id, spec):
+        if task_id == lost:
+            raise OSError("nobody thought of this")
+        return await adopt(tasks, task_id, spec)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(TaskService, "adopt", refuse)
         world = await world.reborn()
-        assert world.registry.find(identifier) is None
-        assert not world.paths.home(container.id).exists()
-        assert not world.paths.rootfs(container.id).exists()
-        assert not world.snapshots.exists(container.id)
-
-    play(scenario)
-
-
-def test_an_interrupted_removal_is_finished(play):
-    async def scenario(world):
-        identifier = await world.create("true")
-        await world.registry.update(identifier, record.removing)
-        world = await world.reborn()
-        assert world.registry.find(identifier) is None
-        assert not world.paths.home(identifier).exists()
-
-    play(scenario)
-
-
-def test_one_that_can_not_be_restored_keeps_nobody_down_and_loses_nothing(play, monkeypatch):
-    async def scenario(world):
-        lost, other = await world.run("sleep", "60"), await world.run("sleep", "60")
-        adopt = TaskService.adopt
-
-        async def refuse(tasks, task_id, spec):
-            if task_id == lost:
-                raise OSError("nobody thought of this")
-            return await adopt(tasks, task_id, spec)
-
-        with monkeypatch.context() as patched:
-            patched.setattr(TaskService, "adopt", refuse)
-            world = await world.reborn()
-        await world.stopper.stop(other, 0)
-        assert _alive(f"{world.registry.get(lost).state.pid}/root/bin/sh")
-        world = await world.reborn()
-        await world.stopper.stop(lost, 0)
-        assert world.registry.get(lost).state.exit_code == 137
-
-    play(scenario)
+    await world.stopper.stop(other, 0)
+    assert _alive(f"{world.registry.get(lost).state.pid}/root/bin/sh")
+    world = await world.reborn()
+    await world.stopper.stop(lost, 0)
+    assert world.registry.get(lost).state.exit_code == 137

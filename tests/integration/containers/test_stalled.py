@@ -11,47 +11,41 @@ from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.run import spec_mounts
 from sampan.wire.filters import Filters
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 
-def test_starts_that_hang_on_a_bind_hold_up_no_other_container(play, monkeypatch, tmp_path):
+async def test_starts_that_hang_on_a_bind_hold_up_no_other_container(world, monkeypatch, tmp_path):
     answers = threading.Event()
     monkeypatch.setattr(spec_mounts, "make_sources", lambda binds: binds and answers.wait(120))
 
-    async def scenario(world):
-        hung = [await world.create("true", Binds=[f"{tmp_path}:/m", "v1:/v"]) for _ in range(3)]
-        starts = [asyncio.create_task(world.starter.start(one)) for one in hung]
-        try:
-            other = await world.run("true")
-            assert await world.ended(other) == 0
-            assert len(await world.volumes.usage()) == 1
-            assert (await world.remover.prune(Filters()))[0] == [other]
-            assert not any(start.done() for start in starts)
-        finally:
-            answers.set()
-            await asyncio.gather(*starts)
-
-    play(scenario)
+    hung = [await world.create("true", Binds=[f"{tmp_path}:/m", "v1:/v"]) for _ in range(3)]
+    starts = [asyncio.create_task(world.starter.start(one)) for one in hung]
+    try:
+        other = await world.run("true")
+        assert await world.ended(other) == 0
+        assert len(await world.volumes.usage()) == 1
+        assert (await world.remover.prune(Filters()))[0] == [other]
+        assert not any(start.done() for start in starts)
+    finally:
+        answers.set()
+        await asyncio.gather(*starts)
 
 
-def test_a_stalled_copy_or_export_leaves_its_container_free(play):
-    async def scenario(world):
-        identifier, begun = await world.create("true"), asyncio.Event()
+async def test_a_stalled_copy_or_export_leaves_its_container_free(world):
+    identifier, begun = await world.create("true"), asyncio.Event()
 
-        async def silence():
-            begun.set()
-            yield await asyncio.Future()
+    async def silence():
+        begun.set()
+        yield await asyncio.Future()
 
-        archives = Archives(**world.shared, views=RootViews(**world.shared, rootfs=world.rootfs))
-        upload = asyncio.create_task(archives.put(identifier, "/tmp", silence()))
-        _, copy = await archives.get(identifier, "/bin")
-        export = Changes(**world.shared, rootfs=world.rootfs, images=None).export(identifier)
-        await asyncio.gather(anext(copy), anext(export), begun.wait())
-        await world.starter.start(identifier)
-        assert await world.ended(identifier) == 0
-        await world.renamer.rename(identifier, "other")
-        await world.remover.remove("other")
-        upload.cancel()
-        await asyncio.gather(upload, copy.aclose(), export.aclose(), return_exceptions=True)
-
-    play(scenario)
+    archives = Archives(**world.shared, views=RootViews(**world.shared, rootfs=world.rootfs))
+    upload = asyncio.create_task(archives.put(identifier, "/tmp", silence()))
+    _, copy = await archives.get(identifier, "/bin")
+    export = Changes(**world.shared, rootfs=world.rootfs, images=None).export(identifier)
+    await asyncio.gather(anext(copy), anext(export), begun.wait())
+    await world.starter.start(identifier)
+    assert await world.ended(identifier) == 0
+    await world.renamer.rename(identifier, "other")
+    await world.remover.remove("other")
+    upload.cancel()
+    await asyncio.gather(upload, copy.aclose(), export.aclose(), return_exceptions=True)

@@ -1,10 +1,7 @@
 """Volumes that containers bring along: whose they are, and what `kill -9` leaves of them."""
 
 import http.client
-import io
 import json
-import socket
-import tarfile
 import threading
 import time
 from collections.abc import Iterator
@@ -12,6 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from integration.harness import Engine
+from integration.scripted_registry import layer_tar
 
 pytestmark = pytest.mark.integration
 
@@ -33,18 +31,8 @@ def _volumes(engine: Engine) -> set[str]:
     return listed
 
 
-def _full_image() -> bytes:
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as out:
-        for number in range(MANY):
-            out.addfile(tarfile.TarInfo(f"full/{number}"))
-    return buffer.getvalue()
-
-
 def _post(engine: Engine, path: str, body: object) -> None:
-    client = http.client.HTTPConnection("engine")
-    client.sock = socket.socket(socket.AF_UNIX)
-    client.sock.connect(str(engine.socket))
+    client = engine.http()
     headers = {"Content-Type": "application/json"}
     try:
         client.request("POST", path, json.dumps(body), headers)
@@ -59,7 +47,14 @@ def test_a_creation_cut_short_leaves_no_volume(engine: Engine):
     engine.docker("volume", "create", "mine")
     users = engine.docker("volume", "create").stdout.strip()
     engine.docker(
-        "import", "--change", "VOLUME /full", "--change", "CMD x", "-", "full", stdin=_full_image()
+        "import",
+        "--change",
+        "VOLUME /full",
+        "--change",
+        "CMD x",
+        "-",
+        "full",
+        stdin=layer_tar({f"full/{number}": b"" for number in range(MANY)}),
     )
     folder = engine.home / "data" / "volumes"
     thread = threading.Thread(

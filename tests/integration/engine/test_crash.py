@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from integration.bench.filling import archive_images
+from integration.engine.polling import eventually
 from integration.harness import Engine, busybox_rootfs
 from integration.killing import check_whole
 from integration.scripted_registry import Handler, ScriptedRegistry, layer_tar
@@ -23,13 +24,6 @@ MOMENTS = (0.2, 0.4, 0.6, 0.8)  # parts of the time that an operation takes
 
 def _state(engine: Engine, name: str, field: str) -> str:
     return engine.docker("inspect", "-f", "{{.State." + field + "}}", name).stdout.strip()
-
-
-def _eventually(condition, timeout_s: float = 15) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 @pytest.fixture
@@ -90,44 +84,6 @@ def test_running_containers_logs_and_ports_outlive_the_daemon(engine: Engine):
     assert len(numbers) > 20
 
 
-def test_exit_statuses_are_kept_while_no_daemon_is_there(engine: Engine):
-    engine.docker("run", "-d", "--name", "ends", "busybox", "sh", "-c", "sleep 1; exit 7")
-    engine.docker("run", "-d", "--rm", "--name", "vanishes", "busybox", "sleep", "1")
-    engine.stop(signal.SIGKILL)
-    time.sleep(1.5)
-    engine.start()
-    _eventually(lambda: _state(engine, "ends", "Status") == "exited")
-    assert _state(engine, "ends", "ExitCode") == "7"
-    _eventually(lambda: "vanishes" not in engine.docker("ps", "-a").stdout)
-
-
-def test_a_stopped_daemon_leaves_containers_running(engine: Engine):
-    engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "100")
-    engine.restart(signal.SIGTERM)
-    assert _state(engine, "cc", "Status") == "running"
-
-
-def test_daemon_killed_again_and_again_while_containers_start(engine: Engine):
-    """Whatever the moment: afterwards every container is whole or absent, and can be removed."""
-    for delay_s in (0.02, 0.05, 0.08, 0.12, 0.2, 0.3):
-        starter = threading.Thread(
-            target=engine.docker,
-            args=("run", "-d", "--label", "race", "busybox", "sleep", "100"),
-            kwargs={"check": False},
-        )
-        starter.start()
-        time.sleep(delay_s)
-        engine.restart(signal.SIGKILL)
-        starter.join()
-        check_whole(engine)
-    names = engine.docker("ps", "-aq", "--filter", "label=race").stdout.split()
-    for name in names:
-        assert _state(engine, name, "Status") in {"created", "running", "exited"}
-        engine.docker("rm", "-f", name)
-    assert engine.docker("run", "--rm", "busybox", "echo", "well").stdout == "well\n"
-    check_whole(engine)
-
-
 def test_a_killed_monitor_ends_its_container_with_137(engine: Engine):
     engine.docker("run", "-d", "--name", "cc", "busybox", "sleep", "100")
     pid = int(_state(engine, "cc", "Pid"))
@@ -135,7 +91,7 @@ def test_a_killed_monitor_ends_its_container_with_137(engine: Engine):
     command = Path(f"/proc/{monitor}/cmdline").read_text()
     assert "sampan" in command, f"the parent of the container is {command!r}"
     os.kill(monitor, signal.SIGKILL)
-    _eventually(lambda: _state(engine, "cc", "Status") == "exited")
+    eventually(lambda: _state(engine, "cc", "Status") == "exited")
     assert _state(engine, "cc", "ExitCode") == "137"
     engine.docker("start", "cc")
     assert _state(engine, "cc", "Status") == "running"
@@ -151,9 +107,7 @@ def test_a_killed_zygote_is_replaced(engine: Engine):
     ).stdout.split()
     for child in children:
         os.kill(int(child), signal.SIGKILL)
-    _eventually(
-        lambda: engine.docker("run", "--rm", "busybox", "true", check=False).returncode == 0
-    )
+    eventually(lambda: engine.docker("run", "--rm", "busybox", "true", check=False).returncode == 0)
 
 
 def test_build_killed_midway_leaves_no_image_and_builds_again(engine: Engine, tmp_path: Path):
@@ -198,16 +152,6 @@ def test_build_for_platforms_killed_midway_leaves_a_whole_image_or_none(
     engine.docker("builder", "prune", "-af")
     check_whole(engine)
     assert engine.docker("images", "-aq").stdout == images
-
-
-def test_create_killed_midway_leaves_a_whole_container_or_none(engine: Engine):
-    argv = ("create", "-v", "/data", "busybox", "true")
-    took_s = _timed(engine, *argv)
-    for part in MOMENTS:
-        Interrupted(engine, *argv).after(took_s * part)
-        check_whole(engine)
-    for name in engine.docker("ps", "-aq").stdout.split():
-        engine.docker("start", "-a", name)
 
 
 def test_stop_killed_midway_can_be_asked_for_again(engine: Engine):

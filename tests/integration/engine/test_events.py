@@ -1,11 +1,8 @@
 """Every kind of event of an engine without swarm and plugins, caused and looked at."""
 
-import http.client
-import io
 import json
 import signal
 import socket
-import tarfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +12,7 @@ import pytest
 
 from integration.harness import Engine
 from integration.registry.registry_parts import Server
+from integration.scripted_registry import layer_tar
 
 pytestmark = pytest.mark.integration
 
@@ -85,12 +83,11 @@ class Api:
     """What the docker CLI does on a terminal only."""
 
     def __init__(self, engine: Engine) -> None:
+        self._engine = engine
         self._socket = str(engine.socket)
 
     def call(self, path: str, body: object = None) -> Any:
-        client = http.client.HTTPConnection("engine")
-        client.sock = socket.socket(socket.AF_UNIX)
-        client.sock.connect(self._socket)
+        client = self._engine.http()
         client.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
         answer = client.getresponse()
         text = answer.read()
@@ -137,7 +134,7 @@ def _containers(engine: Engine, api: Api) -> None:
     for verb in ("pause", "unpause", "top", "export"):
         engine.docker(verb, "cc")
     engine.docker("cp", "cc:/etc/passwd", "-")
-    engine.docker("cp", "-", "cc:/", stdin=_archive())
+    engine.docker("cp", "-", "cc:/", stdin=layer_tar({"empty": b""}))
     engine.docker("update", "--cpu-shares", "512", "cc")
     engine.docker("commit", "-m", "why", "cc", "committed")
     deadline = time.monotonic() + 60
@@ -155,15 +152,8 @@ def _containers(engine: Engine, api: Api) -> None:
     engine.docker("container", "prune", "-f")
 
 
-def _archive() -> bytes:
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as out:
-        out.addfile(tarfile.TarInfo("empty"))
-    return buffer.getvalue()
-
-
 def _images(engine: Engine, registry: Server) -> None:
-    engine.docker("import", "-", "imported", stdin=_archive())
+    engine.docker("import", "-", "imported", stdin=layer_tar({"empty": b""}))
     archive = engine.home / "saved.tar"
     engine.docker("save", "-o", archive, "imported")
     engine.docker("rmi", "imported")

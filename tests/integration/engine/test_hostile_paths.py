@@ -4,7 +4,6 @@ volumes and images. Hostile parts are written in busybox's shell.
 
 import io
 import json
-import socket
 import subprocess
 import tarfile
 from contextlib import closing
@@ -169,13 +168,9 @@ def subpath_run(engine: Engine, subpath: str) -> "subprocess.CompletedProcess[st
 
 
 def request(engine: Engine, method: str, path: str, body: object) -> dict[str, str]:
-    data = json.dumps(body).encode()
-    with socket.socket(socket.AF_UNIX) as client:
-        client.connect(str(engine.socket))
-        head = f"{method} {path} HTTP/1.0\r\nContent-Type: application/json\r\n"
-        client.sendall(f"{head}Content-Length: {len(data)}\r\n\r\n".encode() + data)
-        answer = b"".join(iter(lambda: client.recv(65536), b""))
-    return json.loads(answer.partition(b"\r\n\r\n")[2])
+    with closing(engine.http()) as connection:
+        connection.request(method, path, json.dumps(body), {"Content-Type": "application/json"})
+        return json.loads(connection.getresponse().read())
 
 
 def test_a_subpath_that_becomes_a_link_is_not_followed_to_the_host(engine: Engine, tmp_path: Path):

@@ -8,6 +8,7 @@ import tarfile
 import pytest
 
 from integration.harness import busybox_rootfs
+from integration.scripted_registry import layer_tar
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("cleaned")]
 
@@ -30,13 +31,7 @@ def archive(config, links):
     }
     manifest = [{"Config": "c.json", "RepoTags": ["odd:latest"], "Layers": list(layers)}]
     members = {"c.json": json.dumps(spec).encode(), "manifest.json": json.dumps(manifest).encode()}
-    whole = io.BytesIO()
-    with tarfile.open(fileobj=whole, mode="w") as out:
-        for name, data in {**layers, **members}.items():
-            info = tarfile.TarInfo(name)
-            info.size = len(data)
-            out.addfile(info, io.BytesIO(data))
-    return whole.getvalue()
+    return layer_tar(layers | members)
 
 
 ROOTFS = busybox_rootfs()

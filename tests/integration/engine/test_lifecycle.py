@@ -7,6 +7,8 @@ import time
 
 import pytest
 
+from integration.engine.polling import eventually
+
 pytestmark = pytest.mark.integration
 
 
@@ -79,7 +81,7 @@ def test_exec_has_streams_status_environment_and_user(cli):
     assert missing.returncode >= 126
     assert "executable file not found" in missing.stdout + missing.stderr
     cli("exec", "-d", "c1", "sh", "-c", "echo z > /tmp/flag")
-    _eventually(lambda: cli("exec", "c1", "cat", "/tmp/flag", check=False).stdout == "z\n")
+    eventually(lambda: cli("exec", "c1", "cat", "/tmp/flag", check=False).stdout == "z\n")
 
 
 def test_logs_take_tail_since_timestamps_and_follow(cli):
@@ -110,7 +112,7 @@ def test_two_attached_clients_see_the_same(cli):
 
     for thread in threads:
         thread.start()
-    _eventually(are_attached)
+    eventually(are_attached)
     cli("exec", "c1", "touch", "/go")
     for thread in threads:
         thread.join()
@@ -143,18 +145,11 @@ def test_ps_filters_and_table(cli):
 def test_auto_removed_containers_are_gone(cli):
     cli("run", "-d", "--rm", "--name", "brief", "busybox", "sh", "-c", "sleep 0.5; exit 6")
     assert cli("wait", "brief").stdout == "6\n"
-    _eventually(lambda: cli("ps", "-aq").stdout == "")
+    eventually(lambda: cli("ps", "-aq").stdout == "")
 
 
 def _wait_for_log(cli, name: str, text: str) -> None:
-    _eventually(lambda: text in cli("logs", name).stdout)
-
-
-def _eventually(condition, timeout_s: float = 10) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+    eventually(lambda: text in cli("logs", name).stdout)
 
 
 @pytest.mark.parametrize(("options", "volatile"), [(("--rm",), True), ((), False)])

@@ -1,10 +1,6 @@
-import sys
-from pathlib import Path
-
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parent))
-from registry_parts import Engine, Server
+from integration.registry.registry_parts import Engine, Server
 
 
 @pytest.fixture(params=[False], ids=["open"])
@@ -15,10 +11,13 @@ def registry(request, tmp_path_factory):
 
 
 @pytest.fixture
-def make_engine(tmp_path):
-    """Engines are closed by the test (they belong to its event loop)."""
+async def make_engine(tmp_path):
+    made = []
 
     def make(name="engine", **options):
-        return Engine(tmp_path / name, **options)
+        made.append(Engine(tmp_path / name, **options))
+        return made[-1]
 
-    return make
+    yield make
+    for engine in made:
+        await engine.close()

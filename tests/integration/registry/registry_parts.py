@@ -1,12 +1,8 @@
 """A real registry on loopback, and the image use cases over a store in a directory."""
 
-import asyncio
-import contextlib
-import io
 import os
 import socket
 import subprocess
-import tarfile
 import time
 
 from programs import program
@@ -36,6 +32,7 @@ from sampan.store.oci_load import ImageLoader
 from sampan.store.oci_save import ImageSaver
 from sampan.store.snapshots import Snapshotter
 from sampan.store.unpack import Unpacker
+from unit.engine.images.archives import make_tar, once
 
 HTPASSWD = "me:$2b$05$Fkiw2K./OFDYZLrC3vTFeOnD5kwn3KFzmobphVCwLVuRsQ5lPeKvO\n"  # "secret"
 
@@ -176,32 +173,6 @@ class Engine:
         }
 
 
-async def once(data, *, size=65536):
-    for start in range(0, len(data), size):
-        yield data[start : start + size]
-
-
-def make_tar(files, *, compression=""):
-    out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode=f"w:{compression}") as archive:
-        for name, data in files.items():
-            info = tarfile.TarInfo(name)
-            info.size = len(data)
-            archive.addfile(info, io.BytesIO(data))
-    return out.getvalue()
-
-
-@contextlib.contextmanager
-def small_disk(path, size_bytes):
-    """A tmpfs that is soon full."""
-    path.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "none", path], check=True)
-    try:
-        yield path
-    finally:
-        subprocess.run(["umount", path], check=True)
-
-
 random_bytes = os.urandom
 
 
@@ -221,7 +192,3 @@ async def removed(engine, name):
 
 def texts(items):
     return [item.get("status", "") for item in items]
-
-
-def run(main):
-    asyncio.run(main())

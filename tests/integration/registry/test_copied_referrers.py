@@ -4,8 +4,8 @@ import asyncio
 import json
 
 import pytest
-from registry_parts import Server
 
+from integration.registry.registry_parts import Server
 from sampan.hub.automating import make_copies
 from sampan.hub.config import Config
 from sampan.hub.copying import rules, runner

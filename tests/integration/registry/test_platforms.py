@@ -1,13 +1,8 @@
 """Images of several platforms, and copies that keep their digest."""
 
-import sys
-from pathlib import Path
-
 import pytest
 
-sys.path.insert(0, str(Path(__file__).parent))
-from registry_parts import Server, pulled, pushed, random_bytes, run, texts
-
+from integration.registry.registry_parts import Server, pulled, pushed, random_bytes, texts
 from sampan.errors import NotFound
 from sampan.oci.platform import host_platform, parse_platform
 from sampan.oci.reference import parse_reference
@@ -15,13 +10,13 @@ from sampan.registry.keychain import ANONYMOUS
 from sampan.store.attestations import find_statements
 from sampan.store.index_writer import Attestation, IndexWriter, Part
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
 
 OTHER = parse_platform("linux/s390x")
 
 
-def test_an_index_gives_the_image_of_the_platform(registry, make_engine):
+async def test_an_index_gives_the_image_of_the_platform(registry, make_engine):
     from sampan.oci import manifest as manifests
     from sampan.oci import mediatypes
     from sampan.oci.descriptor import Descriptor, Platform
@@ -29,103 +24,88 @@ def test_an_index_gives_the_image_of_the_platform(registry, make_engine):
     from sampan.registry.client import PUSH
     from sampan.registry.pusher import BlobPusher
 
-    async def main():
-        engine = make_engine()
-        name = f"{registry.host}/multi"
-        platforms = {"mine": host_platform(), "other": parse_platform("linux/s390x")}
-        entries, ids = [], {}
-        for tag, platform in platforms.items():
-            image = await engine.add(f"{name}:{tag}", {tag: b"x"}, platform=platform)
-            ids[tag] = image.id
-            found = (await pushed(engine, name, tag))[-1]["aux"]
-            entries.append(
-                Descriptor(
-                    mediaType=mediatypes.DOCKER_MANIFEST,
-                    digest=found["Digest"],
-                    size=found["Size"],
-                    platform=platform,
-                )
-            )
-        entries.insert(
-            0,
+    engine = make_engine()
+    name = f"{registry.host}/multi"
+    platforms = {"mine": host_platform(), "other": parse_platform("linux/s390x")}
+    entries, ids = [], {}
+    for tag, platform in platforms.items():
+        image = await engine.add(f"{name}:{tag}", {tag: b"x"}, platform=platform)
+        ids[tag] = image.id
+        found = (await pushed(engine, name, tag))[-1]["aux"]
+        entries.append(
             Descriptor(
-                mediaType=mediatypes.OCI_MANIFEST,
-                digest=entries[0].digest,
-                size=entries[0].size,
-                platform=Platform(os="unknown", architecture="unknown"),
-            ),
+                mediaType=mediatypes.DOCKER_MANIFEST,
+                digest=found["Digest"],
+                size=found["Size"],
+                platform=platform,
+            )
         )
-        index = manifests.encode(Index(mediaType=mediatypes.DOCKER_INDEX, manifests=tuple(entries)))
-        repository = await engine.registries.repository(
-            parse_reference(name), ANONYMOUS, actions=PUSH
-        )
-        await BlobPusher(repository, engine.workers).put_manifest(
-            "all", index, mediatypes.DOCKER_INDEX
-        )
-        await pulled(engine, name, "all")
-        assert engine.images.resolve(f"{name}:all").id == ids["mine"]
-        await pulled(engine, name, "all", platform=platforms["other"])
-        assert engine.images.resolve(f"{name}:all").id == ids["mine"]
-        other = engine.images.resolve(f"{name}:all", platforms["other"])
-        assert other.id == ids["other"]
-        with pytest.raises(NotFound, match="no matching manifest for linux/riscv64"):
-            await pulled(engine, name, "all", platform=parse_platform("linux/riscv64"))
-        await engine.close()
+    entries.insert(
+        0,
+        Descriptor(
+            mediaType=mediatypes.OCI_MANIFEST,
+            digest=entries[0].digest,
+            size=entries[0].size,
+            platform=Platform(os="unknown", architecture="unknown"),
+        ),
+    )
+    index = manifests.encode(Index(mediaType=mediatypes.DOCKER_INDEX, manifests=tuple(entries)))
+    repository = await engine.registries.repository(parse_reference(name), ANONYMOUS, actions=PUSH)
+    await BlobPusher(repository, engine.workers).put_manifest("all", index, mediatypes.DOCKER_INDEX)
+    await pulled(engine, name, "all")
+    assert engine.images.resolve(f"{name}:all").id == ids["mine"]
+    await pulled(engine, name, "all", platform=platforms["other"])
+    assert engine.images.resolve(f"{name}:all").id == ids["mine"]
+    other = engine.images.resolve(f"{name}:all", platforms["other"])
+    assert other.id == ids["other"]
+    with pytest.raises(NotFound, match="no matching manifest for linux/riscv64"):
+        await pulled(engine, name, "all", platform=parse_platform("linux/riscv64"))
 
-    run(main)
 
-
-def test_a_copy_has_the_digest_of_what_was_pulled(registry, make_engine):
+async def test_a_copy_has_the_digest_of_what_was_pulled(registry, make_engine):
     """With its index, its annotations, what is attested, and the platform that isn't here."""
 
-    async def main():
-        builder = make_engine("builder")
-        name = f"{registry.host}/ns/app"
-        digest = await published(builder, name)
-        await builder.close()
+    builder = make_engine("builder")
+    name = f"{registry.host}/ns/app"
+    digest = await published(builder, name)
+    await builder.close()
 
-        engine = make_engine()
-        items = await pulled(engine, name, "1")
-        assert f"Digest: {digest}" in texts(items)
-        assert len(engine.images.list()) == 1
-        found = engine.images.resolve_named(f"{name}:1")
-        (statement,) = find_statements(engine.images.tops, found)
-        assert statement.predicate_type == "https://slsa.dev/provenance/v1"
-        for target in (f"{name}:2", f"{registry.host}/other:1"):
-            repo, _, tag = target.rpartition(":")
-            await engine.tagger.tag(f"{name}:1", repo, tag)
-            items = await pushed(engine, repo, tag)
-            assert items[-1]["aux"]["Digest"] == digest
-        items = await pulled(engine, f"{registry.host}/other", "1", platform=OTHER)
-        assert len(engine.images.list()) == 2
-        await engine.close()
-
-    run(main)
+    engine = make_engine()
+    items = await pulled(engine, name, "1")
+    assert f"Digest: {digest}" in texts(items)
+    assert len(engine.images.list()) == 1
+    found = engine.images.resolve_named(f"{name}:1")
+    (statement,) = find_statements(engine.images.tops, found)
+    assert statement.predicate_type == "https://slsa.dev/provenance/v1"
+    for target in (f"{name}:2", f"{registry.host}/other:1"):
+        repo, _, tag = target.rpartition(":")
+        await engine.tagger.tag(f"{name}:1", repo, tag)
+        items = await pushed(engine, repo, tag)
+        assert items[-1]["aux"]["Digest"] == digest
+    items = await pulled(engine, f"{registry.host}/other", "1", platform=OTHER)
+    assert len(engine.images.list()) == 2
 
 
-def test_where_the_rest_is_out_of_reach_the_platforms_own_manifest_goes_out(
+async def test_where_the_rest_is_out_of_reach_the_platforms_own_manifest_goes_out(
     registry, make_engine, tmp_path_factory
 ):
-    async def main():
-        builder = make_engine("builder")
-        await published(builder, f"{registry.host}/app")
-        await builder.close()
-        engine = make_engine()
-        await pulled(engine, f"{registry.host}/app", "1")
-        elsewhere = Server(tmp_path_factory.mktemp("elsewhere"))
-        try:
-            await engine.tagger.tag(f"{registry.host}/app:1", f"{elsewhere.host}/app", "1")
-            items = await pushed(engine, f"{elsewhere.host}/app", "1")
-            told = next(item["aux"] for item in items if "originalIndex" in item.get("aux", {}))
-            assert told["selectedManifest"]["digest"] == items[-1]["aux"]["Digest"]
-            await pulled(engine, f"{registry.host}/app", "1", platform=OTHER)
-            items = await pushed(engine, f"{elsewhere.host}/app", "1")
-            assert items[-1]["aux"]["Digest"] == told["originalIndex"]["digest"]
-        finally:
-            await engine.close()
-            elsewhere.close()
-
-    run(main)
+    builder = make_engine("builder")
+    await published(builder, f"{registry.host}/app")
+    await builder.close()
+    engine = make_engine()
+    await pulled(engine, f"{registry.host}/app", "1")
+    elsewhere = Server(tmp_path_factory.mktemp("elsewhere"))
+    try:
+        await engine.tagger.tag(f"{registry.host}/app:1", f"{elsewhere.host}/app", "1")
+        items = await pushed(engine, f"{elsewhere.host}/app", "1")
+        told = next(item["aux"] for item in items if "originalIndex" in item.get("aux", {}))
+        assert told["selectedManifest"]["digest"] == items[-1]["aux"]["Digest"]
+        await pulled(engine, f"{registry.host}/app", "1", platform=OTHER)
+        items = await pushed(engine, f"{elsewhere.host}/app", "1")
+        assert items[-1]["aux"]["Digest"] == told["originalIndex"]["digest"]
+    finally:
+        await engine.close()
+        elsewhere.close()
 
 
 async def published(engine, name):

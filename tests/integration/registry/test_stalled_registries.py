@@ -6,8 +6,8 @@ import threading
 from contextlib import ExitStack
 
 import pytest
-from registry_parts import pulled, texts
 
+from integration.registry.registry_parts import pulled, texts
 from integration.scripted_registry import ScriptedRegistry, layer_tar
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

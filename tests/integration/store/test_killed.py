@@ -6,8 +6,8 @@ import os
 import signal
 import subprocess
 import sys
-import tarfile
 import time
+from pathlib import Path
 
 import pytest
 
@@ -20,6 +20,7 @@ from sampan.store.metadata import Database
 from sampan.store.oci_load import ImageLoader
 from sampan.store.snapshots import Snapshotter
 from sampan.store.unpack import Unpacker
+from unit.engine.images.archives import make_tar
 
 pytestmark = pytest.mark.integration
 
@@ -28,7 +29,7 @@ LOADER = """
 import sys
 from pathlib import Path
 sys.path.insert(0, sys.argv[1])
-from test_killed import open_store
+from integration.store.test_killed import open_store
 store = open_store(Path(sys.argv[2]))
 print("ready", flush=True)
 for path in sorted(Path(sys.argv[3]).iterdir()):
@@ -62,31 +63,13 @@ def open_store(root):
 
 
 def archive(number, layers=3, size=200_000):
-    out = io.BytesIO()
-    with tarfile.open(fileobj=out, mode="w") as found:
-
-        def add(name, data):
-            member = tarfile.TarInfo(name)
-            member.size = len(data)
-            found.addfile(member, io.BytesIO(data))
-
-        bodies = []
-        for layer in range(layers):
-            body = io.BytesIO()
-            with tarfile.open(fileobj=body, mode="w") as tree:
-                for file in range(5):
-                    member = tarfile.TarInfo(f"d{layer}/f{file}")
-                    member.size = size // 5
-                    tree.addfile(member, io.BytesIO(os.urandom(size // 5)))
-            bodies.append(body.getvalue())
-        config = json.dumps({"rootfs": {"diff_ids": [sha256_of(body) for body in bodies]}}).encode()
-        names = [f"{layer}/layer.tar" for layer in range(layers)]
-        for name, body in zip(names, bodies, strict=True):
-            add(name, body)
-        add("config.json", config)
-        entry = {"Config": "config.json", "RepoTags": [f"app:{number}"], "Layers": names}
-        add("manifest.json", json.dumps([entry]).encode())
-    return out.getvalue()
+    bodies = {
+        f"{layer}/layer.tar": make_tar({f"d{layer}/f{n}": os.urandom(size // 5) for n in range(5)})
+        for layer in range(layers)
+    }
+    config = json.dumps({"rootfs": {"diff_ids": list(map(sha256_of, bodies.values()))}}).encode()
+    entry = {"Config": "config.json", "RepoTags": [f"app:{number}"], "Layers": list(bodies)}
+    return make_tar(bodies | {"config.json": config, "manifest.json": json.dumps([entry]).encode()})
 
 
 def check(store, root):
@@ -114,7 +97,7 @@ def archives(tmp_path_factory):
 
 @pytest.mark.parametrize("delay_ms", [5, 20, 45, 80, 130, 200, 320])
 def test_a_kill_at_any_moment_tears_nothing(tmp_path, archives, delay_ms):
-    here = os.path.dirname(__file__)  # noqa: PTH120
+    here = Path(__file__).parents[2]
     command = [sys.executable, "-c", LOADER, here, str(tmp_path), str(archives)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as loading:
         assert loading.stdout.readline() == b"ready\n"

@@ -2,7 +2,6 @@
 
 import io
 import os
-import tarfile
 from contextlib import closing
 from pathlib import Path
 
@@ -15,6 +14,7 @@ from sampan.store.diff import changes, write_layer
 from sampan.store.metadata import Database
 from sampan.store.overlay_trial import UnfitFolder
 from sampan.store.snapshots import Snapshotter, StagedLayer
+from unit.engine.images.archives import make_tar
 
 pytestmark = pytest.mark.integration
 
@@ -45,14 +45,8 @@ def stack(snapshotter, *layers):
     """Commit layers given as {name: data}; returns the chain id of the uppermost."""
     staged, names = [], []
     for files in layers:
-        out = io.BytesIO()
-        with tarfile.open(fileobj=out, mode="w") as archive:
-            for name, data in files.items():
-                member = tarfile.TarInfo(name)
-                member.size = len(data)
-                archive.addfile(member, io.BytesIO(data))
         stage = snapshotter.stage()
-        found = extract(io.BytesIO(out.getvalue()), stage.path)
+        found = extract(io.BytesIO(make_tar(files)), stage.path)
         names.append(found.diff_id)
         staged.append(stage)
     chain = chain_ids(names)

@@ -1,4 +1,3 @@
-import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
@@ -44,70 +43,55 @@ def kit(tmp_path: Path) -> Iterator[Kit]:
         yield Kit(tmp_path, database)
 
 
-def test_create_is_told_once(kit: Kit) -> None:
-    async def main() -> None:
-        for _ in range(2):
-            view = await kit.volumes.create(VolumeCreate(Name="data", Labels={"a": "1"}))
-            assert (view.Name, view.Labels, view.Scope) == ("data", {"a": "1"}, "local")
-        assert kit.actions() == ["create"]
-
-    asyncio.run(main())
+async def test_create_is_told_once(kit: Kit) -> None:
+    for _ in range(2):
+        view = await kit.volumes.create(VolumeCreate(Name="data", Labels={"a": "1"}))
+        assert (view.Name, view.Labels, view.Scope) == ("data", {"a": "1"}, "local")
+    assert kit.actions() == ["create"]
 
 
-def test_used_volumes_are_not_removed(kit: Kit) -> None:
-    async def main() -> None:
-        await kit.volumes.create(VolumeCreate(Name="data"))
-        kit.users.used = {"data": ["c1"]}
-        with pytest.raises(Conflict, match=r"remove data: volume is in use - \[c1\]"):
-            await kit.volumes.remove("data")
-        kit.users.used = {}
+async def test_used_volumes_are_not_removed(kit: Kit) -> None:
+    await kit.volumes.create(VolumeCreate(Name="data"))
+    kit.users.used = {"data": ["c1"]}
+    with pytest.raises(Conflict, match=r"remove data: volume is in use - \[c1\]"):
         await kit.volumes.remove("data")
-        with pytest.raises(NotFound):
-            await kit.volumes.remove("data")
-        await kit.volumes.remove("data", force=True)
-
-    asyncio.run(main())
-
-
-def test_a_volume_stays_while_its_container_is_being_made(kit: Kit) -> None:
-    async def main() -> None:
-        with kit.volumes.held("data"):
-            await kit.volumes.ensure("data")
-            with pytest.raises(Conflict, match="volume is in use"):
-                await kit.volumes.remove("data", force=True)
-            assert (await kit.volumes.prune(parse('{"all": ["1"]}'))).VolumesDeleted == []
+    kit.users.used = {}
+    await kit.volumes.remove("data")
+    with pytest.raises(NotFound):
         await kit.volumes.remove("data")
-
-    asyncio.run(main())
-
-
-def test_prune_takes_unused_anonymous_volumes_only(kit: Kit) -> None:
-    async def main() -> None:
-        anonymous = await kit.volumes.create(VolumeCreate())
-        used = await kit.volumes.create(VolumeCreate())
-        await kit.volumes.create(VolumeCreate(Name="named"))
-        share = {"type": "nfs", "device": ":/srv", "o": "addr=192.0.2.1"}
-        await kit.volumes.create(VolumeCreate(Name="share", DriverOpts=share))
-        kit.users.used = {used.Name: ["c1"]}
-        pruned = await kit.volumes.prune(parse(None))
-        assert pruned.VolumesDeleted == [anonymous.Name]
-        pruned = await kit.volumes.prune(parse('{"all":["1"]}'))
-        assert pruned.VolumesDeleted == ["named"]
-
-    asyncio.run(main())
+    await kit.volumes.remove("data", force=True)
 
 
-def test_list_filters(kit: Kit) -> None:
+async def test_a_volume_stays_while_its_container_is_being_made(kit: Kit) -> None:
+    with kit.volumes.held("data"):
+        await kit.volumes.ensure("data")
+        with pytest.raises(Conflict, match="volume is in use"):
+            await kit.volumes.remove("data", force=True)
+        assert (await kit.volumes.prune(parse('{"all": ["1"]}'))).VolumesDeleted == []
+    await kit.volumes.remove("data")
+
+
+async def test_prune_takes_unused_anonymous_volumes_only(kit: Kit) -> None:
+    anonymous = await kit.volumes.create(VolumeCreate())
+    used = await kit.volumes.create(VolumeCreate())
+    await kit.volumes.create(VolumeCreate(Name="named"))
+    share = {"type": "nfs", "device": ":/srv", "o": "addr=192.0.2.1"}
+    await kit.volumes.create(VolumeCreate(Name="share", DriverOpts=share))
+    kit.users.used = {used.Name: ["c1"]}
+    pruned = await kit.volumes.prune(parse(None))
+    assert pruned.VolumesDeleted == [anonymous.Name]
+    pruned = await kit.volumes.prune(parse('{"all":["1"]}'))
+    assert pruned.VolumesDeleted == ["named"]
+
+
+async def test_list_filters(kit: Kit) -> None:
     async def names(text: str) -> list[str]:
         return [view.Name for view in (await kit.volumes.list(parse(text))).Volumes]
 
-    async def main() -> None:
-        await kit.volumes.create(VolumeCreate(Name="one", Labels={"k": "v"}))
-        await kit.volumes.create(VolumeCreate(Name="two"))
-        kit.users.used = {"two": ["c1"]}
-        assert await names('{"label":["k=v"]}') == ["one"]
-        assert await names('{"dangling":["true"]}') == ["one"]
-        assert await names('{"dangling":["false"]}') == ["two"]
-        assert await names('{"name":["tw"]}') == ["two"]
-
-    asyncio.run(main())
+    await kit.volumes.create(VolumeCreate(Name="one", Labels={"k": "v"}))
+    await kit.volumes.create(VolumeCreate(Name="two"))
+    kit.users.used = {"two": ["c1"]}
+    assert await names('{"label":["k=v"]}') == ["one"]
+    assert await names('{"dangling":["true"]}') == ["one"]
+    assert await names('{"dangling":["false"]}') == ["two"]
+    assert await names('{"name":["tw"]}') == ["two"]

@@ -1,4 +1,67 @@
 import sys
+from contextlib import AsyncExitStack
+from functools import wraps
 from pathlib import Path
 
+import pytest
+
+from sampan.oci.reference import parse_reference
+from sampan.registry.client import PULL, Registries
+from sampan.registry.keychain import ANONYMOUS
+from sampan.registry.settings import RegistrySettings
+from unit.registry.registry_double import RegistryDouble
+
 sys.path.insert(0, str(Path(__file__).parent))
+
+
+@pytest.fixture(autouse=True)
+def _no_pauses(monkeypatch):
+    monkeypatch.setattr("sampan.registry.failures.PAUSE_S", 0.0)
+
+
+@pytest.fixture
+def stack():
+    """Closed at the end of an `async def` test, while its event loop still runs."""
+    return AsyncExitStack()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pyfunc_call(pyfuncitem):
+    test, stack = pyfuncitem.obj, pyfuncitem.funcargs.get("stack")
+
+    @wraps(test)
+    async def run_and_close(**arguments):
+        async with stack:
+            await test(**arguments)
+
+    if stack is not None:
+        pyfuncitem.obj = run_and_close
+    return (yield)
+
+
+@pytest.fixture
+def start_double(stack):
+    return lambda *args, **options: stack.enter_async_context(RegistryDouble(*args, **options))
+
+
+@pytest.fixture
+def make_registries(stack):
+    def make(*args, **options):
+        registries = Registries(*args, **options)
+        stack.push_async_callback(registries.close)
+        return registries
+
+    return make
+
+
+@pytest.fixture
+def connect(start_double, make_registries):
+    """`await connect(handler)` returns a repository at a scripted registry, and that registry."""
+
+    async def open_repository(handler):
+        server = await start_double(handler)
+        reference = parse_reference(f"{server.host}/a/b:tag")
+        registries = make_registries(RegistrySettings())
+        return await registries.repository(reference, ANONYMOUS, actions=PULL), server
+
+    return open_repository

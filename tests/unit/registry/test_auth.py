@@ -5,7 +5,6 @@ from aiohttp import web
 from registry_double import RegistryDouble
 
 from sampan.errors import InvalidArgument
-from sampan.registry import failures
 from sampan.registry.auth import Authorizer, Challenge, parse_challenges
 from sampan.registry.failures import ErrorAnswer, NoBasicCredentials
 from sampan.registry.keychain import ANONYMOUS, Credentials
@@ -84,7 +83,6 @@ def test_token_is_kept_until_it_expires_and_shared_by_concurrent_requests():
 
 
 def test_a_token_server_may_be_busy_for_a_moment(monkeypatch):
-    monkeypatch.setattr(failures, "PAUSE_S", 0.0)
     answers = [503, 429, 200]
 
     async def busy(request):
@@ -158,18 +156,15 @@ def test_basic_without_credentials_says_so():
     with_token_server(numbered, use)
 
 
-def test_credentials_are_not_sent_in_the_open():
-    async def main():
-        transport = Transport(RegistrySettings())
-        challenge = Challenge("bearer", {"realm": "http://token.example/t", "service": "s"})
-        try:
-            for credentials in (Credentials("me", "secret"), Credentials(identity_token="t")):
-                with pytest.raises(ErrorAnswer, match="isn't encrypted"):
-                    await Authorizer(transport).fetch_token(challenge, ["x"], credentials)
-        finally:
-            await transport.close()
-
-    asyncio.run(main())
+async def test_credentials_are_not_sent_in_the_open():
+    transport = Transport(RegistrySettings())
+    challenge = Challenge("bearer", {"realm": "http://token.example/t", "service": "s"})
+    try:
+        for credentials in (Credentials("me", "secret"), Credentials(identity_token="t")):
+            with pytest.raises(ErrorAnswer, match="isn't encrypted"):
+                await Authorizer(transport).fetch_token(challenge, ["x"], credentials)
+    finally:
+        await transport.close()
 
 
 def test_an_endless_token_is_not_read_whole():

@@ -4,10 +4,9 @@ from email.utils import format_datetime
 
 import pytest
 from aiohttp import web
-from registry_double import RegistryDouble
 
 from sampan.oci.reference import parse_reference
-from sampan.registry import client, failures, transport
+from sampan.registry import client, transport
 from sampan.registry.client import PULL, Discovered, Registries
 from sampan.registry.failures import (
     ErrorAnswer,
@@ -20,89 +19,58 @@ from sampan.registry.settings import RegistrySettings
 from sampan.registry.transport import Transport
 
 
-@pytest.fixture(autouse=True)
-def _no_pauses(monkeypatch):
-    monkeypatch.setattr(failures, "PAUSE_S", 0.0)
-
-
-def run(handler, use, *, settings=None, credentials=ANONYMOUS):
-    async def main():
-        async with RegistryDouble(handler) as server:
-            registries = Registries(settings or RegistrySettings())
-            try:
-                reference = parse_reference(f"{server.host}/a/b:tag")
-                repository = await registries.repository(reference, credentials, actions=PULL)
-                await use(repository, server)
-            finally:
-                await registries.close()
-
-    asyncio.run(main())
-
-
 async def ask(repository, path="manifests/tag", **more):
     async with repository.request("GET", path, **more) as response:
         return await response.read()
 
 
-def test_plain_http_is_found_on_loopback():
+async def test_plain_http_is_found_on_loopback(connect):
     async def handler(request):
         return web.Response(text="ok")
 
-    async def use(repository, server):
-        assert repository.endpoint.base == server.base
-        assert await ask(repository) == b"ok"
-
-    run(handler, use)
+    repository, server = await connect(handler)
+    assert repository.endpoint.base == server.base
+    assert await ask(repository) == b"ok"
 
 
-def test_redirect_to_another_host_loses_the_authorization():
+async def test_redirect_to_another_host_loses_the_authorization(make_registries, start_double):
     seen = []
 
     async def storage(request):
         seen.append(request.headers.get("Authorization"))
         return web.Response(text="blob")
 
-    async def main():
-        async with RegistryDouble(storage) as other:
+    other = await start_double(storage)
 
-            async def handler(request):
-                if request.path == "/v2/" and "Authorization" not in request.headers:
-                    return web.Response(status=401, headers={"WWW-Authenticate": "Basic realm=r"})
-                if request.path.endswith("near"):
-                    return web.Response(status=307, headers={"Location": "/v2/a/b/here?x=%2F"})
-                if request.path.endswith("here"):
-                    assert request.headers["Authorization"].startswith("Basic ")
-                    assert request.rel_url.raw_query_string == "x=%2F"
-                    return web.Response(text="near blob")
-                return web.Response(status=307, headers={"Location": f"{other.base}/x"})
+    async def handler(request):
+        if request.path == "/v2/" and "Authorization" not in request.headers:
+            return web.Response(status=401, headers={"WWW-Authenticate": "Basic realm=r"})
+        if request.path.endswith("near"):
+            return web.Response(status=307, headers={"Location": "/v2/a/b/here?x=%2F"})
+        if request.path.endswith("here"):
+            assert request.headers["Authorization"].startswith("Basic ")
+            assert request.rel_url.raw_query_string == "x=%2F"
+            return web.Response(text="near blob")
+        return web.Response(status=307, headers={"Location": f"{other.base}/x"})
 
-            async with RegistryDouble(handler) as server:
-                registries = Registries(RegistrySettings())
-                reference = parse_reference(f"{server.host}/a/b")
-                repository = await registries.repository(
-                    reference, Credentials("me", "secret"), actions=PULL
-                )
-                try:
-                    assert await ask(repository) == b"blob"
-                    assert await ask(repository, "near") == b"near blob"
-                finally:
-                    await registries.close()
-
-    asyncio.run(main())
+    server = await start_double(handler)
+    registries = make_registries(RegistrySettings())
+    reference = parse_reference(f"{server.host}/a/b")
+    repository = await registries.repository(reference, Credentials("me", "secret"), actions=PULL)
+    assert await ask(repository) == b"blob"
+    assert await ask(repository, "near") == b"near blob"
     assert seen == [None]
 
 
-def test_temporary_errors_are_tried_again():
+async def test_temporary_errors_are_tried_again(connect):
     answers = [503, 429, 200]
 
     async def handler(request):
         status = 200 if request.path == "/v2/" else answers.pop(0)
         return web.Response(status=status, text="done", headers={"Retry-After": "0"})
 
-    async def use(repository, server):
-        assert await ask(repository) == b"done"
-
-    run(handler, use)
+    repository, _ = await connect(handler)
+    assert await ask(repository) == b"done"
 
 
 @pytest.mark.parametrize(
@@ -115,19 +83,17 @@ def test_temporary_errors_are_tried_again():
         ("0", 5),
     ],
 )
-def test_who_has_to_wait_for_long_hears_it_at_once(after, requests):
+async def test_who_has_to_wait_for_long_hears_it_at_once(connect, after, requests):
     async def handler(request):
         if request.path == "/v2/":
             return web.Response()
         body = {"errors": [{"code": "TOOMANYREQUESTS", "message": "pull rate limit"}]}
         return web.json_response(body, status=429, headers={"Retry-After": after})
 
-    async def use(repository, server):
-        with pytest.raises(ErrorAnswer, match="toomanyrequests: pull rate limit"):
-            await ask(repository)
-        assert len(server.requests) == 1 + requests
-
-    run(handler, use)
+    repository, server = await connect(handler)
+    with pytest.raises(ErrorAnswer, match="toomanyrequests: pull rate limit"):
+        await ask(repository)
+    assert len(server.requests) == 1 + requests
 
 
 def test_a_date_in_retry_after_is_waited_for():
@@ -135,7 +101,7 @@ def test_a_date_in_retry_after_is_waited_for():
     assert 900 < parse_retry_after(soon) <= 1000
 
 
-def test_a_registry_may_store_for_longer_than_it_may_be_silent(monkeypatch):
+async def test_a_registry_may_store_for_longer_than_it_may_be_silent(connect, monkeypatch):
     monkeypatch.setattr(client, "SILENCE_S", 0.1)
     monkeypatch.setattr(client, "_PATIENCE_S", {"PUT": 10.0})
 
@@ -144,16 +110,14 @@ def test_a_registry_may_store_for_longer_than_it_may_be_silent(monkeypatch):
             await asyncio.sleep(0.3)
         return web.Response(text="stored")
 
-    async def use(repository, server):
-        async with repository.request("PUT", "manifests/tag", retry=False) as response:
-            assert await response.read() == b"stored"
-        with pytest.raises(Unreachable, match="awaiting headers"):
-            await ask(repository, retry=False)
-
-    run(handler, use)
+    repository, _ = await connect(handler)
+    async with repository.request("PUT", "manifests/tag", retry=False) as response:
+        assert await response.read() == b"stored"
+    with pytest.raises(Unreachable, match="awaiting headers"):
+        await ask(repository, retry=False)
 
 
-def test_an_answer_that_stops_in_the_middle_is_given_up(monkeypatch):
+async def test_an_answer_that_stops_in_the_middle_is_given_up(connect, monkeypatch):
     monkeypatch.setattr(transport, "SILENCE_S", 0.1)
 
     async def handler(request):
@@ -164,14 +128,14 @@ def test_an_answer_that_stops_in_the_middle_is_given_up(monkeypatch):
             await asyncio.sleep(5)
         return response
 
-    async def use(repository, server):
-        with pytest.raises(TimeoutError):
-            await ask(repository)
-
-    run(handler, use)
+    repository, _ = await connect(handler)
+    with pytest.raises(TimeoutError):
+        await ask(repository)
 
 
-def test_a_registry_that_wants_no_password_any_more_is_asked_anew():
+async def test_a_registry_that_wants_no_password_any_more_is_asked_anew(
+    make_registries, start_double
+):
     wanted = ["Basic realm=r"]
 
     async def handler(request):
@@ -179,87 +143,71 @@ def test_a_registry_that_wants_no_password_any_more_is_asked_anew():
             return web.Response(status=401, headers={"WWW-Authenticate": wanted[0]})
         return web.Response(text="in")
 
-    async def main():
-        async with RegistryDouble(handler) as server:
-            registries = Registries(RegistrySettings())
-            reference = parse_reference(f"{server.host}/a/b")
+    server = await start_double(handler)
+    registries = make_registries(RegistrySettings())
+    reference = parse_reference(f"{server.host}/a/b")
 
-            async def pull(credentials=ANONYMOUS):
-                return await ask(await registries.repository(reference, credentials, actions=PULL))
+    async def pull(credentials=ANONYMOUS):
+        return await ask(await registries.repository(reference, credentials, actions=PULL))
 
-            try:
-                assert await pull(Credentials("me", "secret")) == b"in"
-                with pytest.raises(NoBasicCredentials):
-                    await pull()
-                wanted.clear()
-                assert await pull() == b"in"
-                # the token server that it had is gone, too
-                wanted.append(f'Bearer realm="http://{server.host}/nowhere"')
-                with pytest.raises(ErrorAnswer):
-                    await pull()
-                wanted.clear()
-                assert await pull() == b"in"
-                # and several requests at once find that out together, as a push begins
-                wanted.append("Basic realm=r")
-                registries._discovered.clear()
-                with pytest.raises(NoBasicCredentials):
-                    await pull()
-                wanted.clear()
-                repository = await registries.repository(reference, ANONYMOUS, actions=PULL)
-                assert await asyncio.gather(*(ask(repository) for _ in range(4))) == [b"in"] * 4
-            finally:
-                await registries.close()
-
-    asyncio.run(main())
+    assert await pull(Credentials("me", "secret")) == b"in"
+    with pytest.raises(NoBasicCredentials):
+        await pull()
+    wanted.clear()
+    assert await pull() == b"in"
+    # the token server that it had is gone, too
+    wanted.append(f'Bearer realm="http://{server.host}/nowhere"')
+    with pytest.raises(ErrorAnswer):
+        await pull()
+    wanted.clear()
+    assert await pull() == b"in"
+    # and several requests at once find that out together, as a push begins
+    wanted.append("Basic realm=r")
+    registries._discovered.clear()
+    with pytest.raises(NoBasicCredentials):
+        await pull()
+    wanted.clear()
+    repository = await registries.repository(reference, ANONYMOUS, actions=PULL)
+    assert await asyncio.gather(*(ask(repository) for _ in range(4))) == [b"in"] * 4
 
 
-def test_a_registry_that_has_given_up_tls_is_found():
+async def test_a_registry_that_has_given_up_tls_is_found(make_registries, start_double):
     async def handler(request):
         return web.Response(text="in")
 
-    async def main():
-        async with RegistryDouble(handler) as server:
-            registries = Registries(RegistrySettings())
-            registries._discovered[f"https://{server.host}"] = Discovered((), float("inf"))
-            reference = parse_reference(f"{server.host}/a/b")
-            try:
-                repository = await registries.repository(reference, ANONYMOUS, actions=PULL)
-                assert await ask(repository) == b"in"
-            finally:
-                await registries.close()
-
-    asyncio.run(main())
+    server = await start_double(handler)
+    registries = make_registries(RegistrySettings())
+    registries._discovered[f"https://{server.host}"] = Discovered((), float("inf"))
+    reference = parse_reference(f"{server.host}/a/b")
+    repository = await registries.repository(reference, ANONYMOUS, actions=PULL)
+    assert await ask(repository) == b"in"
 
 
-def test_lasting_errors_arent_tried_again_and_keep_their_text():
+async def test_lasting_errors_arent_tried_again_and_keep_their_text(connect):
     async def handler(request):
         if request.path == "/v2/":
             return web.Response()
         body = {"errors": [{"code": "MANIFEST_UNKNOWN", "message": "manifest unknown"}]}
         return web.json_response(body, status=404)
 
-    async def use(repository, server):
-        with pytest.raises(ErrorAnswer, match=r"^manifest unknown: manifest unknown$"):
-            await ask(repository)
-        assert len(server.requests) == 2
-
-    run(handler, use)
+    repository, server = await connect(handler)
+    with pytest.raises(ErrorAnswer, match=r"^manifest unknown: manifest unknown$"):
+        await ask(repository)
+    assert len(server.requests) == 2
 
 
-def test_a_huge_error_body_isnt_read_whole():
+async def test_a_huge_error_body_isnt_read_whole(connect):
     async def handler(request):
         if request.path == "/v2/":
             return web.Response()
         return web.Response(status=500, body=b"x" * (8 << 20))
 
-    async def use(repository, server):
-        with pytest.raises(ErrorAnswer, match="received unexpected HTTP status: 500"):
-            await ask(repository)
-
-    run(handler, use)
+    repository, _ = await connect(handler)
+    with pytest.raises(ErrorAnswer, match="received unexpected HTTP status: 500"):
+        await ask(repository)
 
 
-def test_expired_token_is_renewed_once():
+async def test_expired_token_is_renewed_once(connect):
     async def handler(request):
         if request.path == "/token":
             handler.tokens += 1
@@ -271,26 +219,21 @@ def test_expired_token_is_renewed_once():
 
     handler.tokens = 0
 
-    async def use(repository, server):
-        assert await ask(repository) == b"in"
-        assert handler.tokens == 2
-        scopes = [path for _, path, _ in server.requests if path.startswith("/token")]
-        assert all("scope=repository%3Aa%2Fb%3Apull" in path for path in scopes)
-
-    run(handler, use)
+    repository, server = await connect(handler)
+    assert await ask(repository) == b"in"
+    assert handler.tokens == 2
+    scopes = [path for _, path, _ in server.requests if path.startswith("/token")]
+    assert all("scope=repository%3Aa%2Fb%3Apull" in path for path in scopes)
 
 
-def test_nobody_listening_is_named_as_go_names_it():
-    async def main():
-        registries = Registries(RegistrySettings())
-        with pytest.raises(Unreachable) as caught:
-            await registries.repository(parse_reference("127.0.0.1:1/x"), ANONYMOUS, actions=PULL)
-        assert caught.value.message == (
-            'Get "http://127.0.0.1:1/v2/": dial tcp 127.0.0.1:1: connect: connection refused'
-        )
-        await registries.close()
-
-    asyncio.run(main())
+async def test_nobody_listening_is_named_as_go_names_it():
+    registries = Registries(RegistrySettings())
+    with pytest.raises(Unreachable) as caught:
+        await registries.repository(parse_reference("127.0.0.1:1/x"), ANONYMOUS, actions=PULL)
+    assert caught.value.message == (
+        'Get "http://127.0.0.1:1/v2/": dial tcp 127.0.0.1:1: connect: connection refused'
+    )
+    await registries.close()
 
 
 def test_what_began_encrypted_is_not_redirected_into_the_open():

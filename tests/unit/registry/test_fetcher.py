@@ -8,7 +8,6 @@ from registry_double import RegistryDouble
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of
 from sampan.oci.reference import parse_reference
-from sampan.registry import failures
 from sampan.registry.client import PULL, Registries
 from sampan.registry.failures import BlobCorrupt, ErrorAnswer, Unreachable
 from sampan.registry.fetcher import stream_blob
@@ -16,11 +15,6 @@ from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.settings import RegistrySettings
 
 DATA = os.urandom(300_000)
-
-
-@pytest.fixture(autouse=True)
-def _no_pauses(monkeypatch):
-    monkeypatch.setattr(failures, "PAUSE_S", 0.0)
 
 
 def fetch(handler, *, descriptor=None, start=0):
@@ -129,31 +123,27 @@ def test_a_wrong_length_is_corruption(body):
         fetch(handler)
 
 
-def test_foreign_layers_are_taken_from_their_own_address():
+async def test_foreign_layers_are_taken_from_their_own_address(start_double):
     async def elsewhere(request):
         return web.Response(body=DATA)
 
     async def missing(request):
         return web.Response(status=200 if request.path == "/v2/" else 404)
 
-    async def main():
-        async with RegistryDouble(elsewhere) as other, RegistryDouble(missing) as server:
-            registries = Registries(RegistrySettings())
-            repository = await registries.repository(
-                parse_reference(f"{server.host}/a"), ANONYMOUS, actions=PULL
-            )
-            digest = sha256_of(DATA)
-            foreign = Descriptor(
-                mediaType="", digest=digest, size=len(DATA), urls=(f"{other.base}/layer",)
-            )
-            plain = Descriptor(mediaType="", digest=digest, size=len(DATA))
-            found = b"".join([chunk async for chunk in stream_blob(repository, foreign)])
-            assert found == DATA
-            with pytest.raises(ErrorAnswer):
-                [chunk async for chunk in stream_blob(repository, plain)]
-            await registries.close()
-
-    asyncio.run(main())
+    other = await start_double(elsewhere)
+    server = await start_double(missing)
+    registries = Registries(RegistrySettings())
+    repository = await registries.repository(
+        parse_reference(f"{server.host}/a"), ANONYMOUS, actions=PULL
+    )
+    digest = sha256_of(DATA)
+    foreign = Descriptor(mediaType="", digest=digest, size=len(DATA), urls=(f"{other.base}/layer",))
+    plain = Descriptor(mediaType="", digest=digest, size=len(DATA))
+    found = b"".join([chunk async for chunk in stream_blob(repository, foreign)])
+    assert found == DATA
+    with pytest.raises(ErrorAnswer):
+        [chunk async for chunk in stream_blob(repository, plain)]
+    await registries.close()
 
 
 def test_a_download_begins_where_an_earlier_one_ended():
@@ -184,7 +174,9 @@ def test_a_range_of_something_else_is_refused():
         fetch(handler, start=100)
 
 
-def test_a_token_server_that_stays_busy_is_asked_no_more_often_for_a_blob():
+async def test_a_token_server_that_stays_busy_is_asked_no_more_often_for_a_blob(
+    make_registries, start_double
+):
     asked = []
 
     async def handler(request):
@@ -194,18 +186,12 @@ def test_a_token_server_that_stays_busy_is_asked_no_more_often_for_a_blob():
         realm = f'Bearer realm="http://{request.host}/token",service="s"'
         return web.Response(status=401, headers={"WWW-Authenticate": realm})
 
-    async def main():
-        async with RegistryDouble(handler) as server:
-            registries = Registries(RegistrySettings(max_attempts=3))
-            try:
-                repository = await registries.repository(
-                    parse_reference(f"{server.host}/a"), ANONYMOUS, actions=PULL
-                )
-                blob = Descriptor(mediaType="", digest=sha256_of(DATA), size=len(DATA))
-                with pytest.raises(ErrorAnswer, match="503"):
-                    [chunk async for chunk in stream_blob(repository, blob)]
-            finally:
-                await registries.close()
-
-    asyncio.run(main())
+    server = await start_double(handler)
+    registries = make_registries(RegistrySettings(max_attempts=3))
+    repository = await registries.repository(
+        parse_reference(f"{server.host}/a"), ANONYMOUS, actions=PULL
+    )
+    blob = Descriptor(mediaType="", digest=sha256_of(DATA), size=len(DATA))
+    with pytest.raises(ErrorAnswer, match="503"):
+        [chunk async for chunk in stream_blob(repository, blob)]
     assert len(asked) == 3

@@ -8,7 +8,6 @@ from registry_double import RegistryDouble
 from sampan.lib.workers import Workers
 from sampan.oci.digest import sha256_of
 from sampan.oci.reference import parse_reference
-from sampan.registry import failures
 from sampan.registry.client import PUSH, Registries
 from sampan.registry.failures import ErrorAnswer
 from sampan.registry.keychain import Credentials
@@ -17,11 +16,6 @@ from sampan.registry.settings import RegistrySettings
 
 DATA = b"layer" * 100_000
 DIGEST = sha256_of(DATA)
-
-
-@pytest.fixture(autouse=True)
-def _no_pauses(monkeypatch):
-    monkeypatch.setattr(failures, "PAUSE_S", 0.0)
 
 
 def with_pusher(handler, use):
@@ -73,7 +67,7 @@ def test_a_blob_is_opened_sent_and_closed():
     with_pusher(handler, use)
 
 
-def test_an_upload_elsewhere_doesnt_get_the_authorization():
+async def test_an_upload_elsewhere_doesnt_get_the_authorization(start_double):
     seen = []
 
     async def elsewhere(request):
@@ -82,16 +76,13 @@ def test_an_upload_elsewhere_doesnt_get_the_authorization():
         return web.Response(status=201 if request.method == "PUT" else 202,
                             headers={"Location": str(request.url)})  # fmt: skip
 
-    async def main():
-        async with RegistryDouble(elsewhere) as other:
+    other = await start_double(elsewhere)
 
-            async def handler(request):
-                assert request.headers["Authorization"].startswith("Basic ")
-                return web.Response(status=202, headers={"Location": f"{other.base}/up?x=1"})
+    async def handler(request):
+        assert request.headers["Authorization"].startswith("Basic ")
+        return web.Response(status=202, headers={"Location": f"{other.base}/up?x=1"})
 
-            await asyncio.to_thread(with_pusher, handler, lambda pusher, _: upload(pusher))
-
-    asyncio.run(main())
+    await asyncio.to_thread(with_pusher, handler, lambda pusher, _: upload(pusher))
     assert seen == [None, None]
 
 

@@ -12,7 +12,6 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of
 from sampan.oci.mediatypes import OCI_INDEX, OCI_MANIFEST
 from sampan.oci.reference import parse_reference
-from sampan.registry import failures
 from sampan.registry.client import PUSH, Registries
 from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.referrers import add_referrers, list_referrers
@@ -29,11 +28,6 @@ ENTRIES = [
 def answer(entries):
     body = msgspec.json.encode({"schemaVersion": 2, "manifests": entries})
     return web.Response(body=body, content_type=OCI_INDEX)
-
-
-@pytest.fixture(autouse=True)
-def _no_pauses(monkeypatch):
-    monkeypatch.setattr(failures, "PAUSE_S", 0.0)
 
 
 def ask(handler, use):

@@ -194,24 +194,19 @@ async def is_lost(_request):
     ],
     ids=["password", "lost", "empty", "child missing", "child damaged"],
 )
-def test_a_mirror_that_fails_in_any_way_is_passed_over(mirror):
-    async def main():
-        real = serve({"tag": MANIFEST, "list": b'{"tags":["tag"]}'})
-        async with RegistryDouble(mirror) as first, RegistryDouble(real) as second:
-            registries = Registries(RegistrySettings(mirrors_of={second.host: (first.base,)}))
-            resolver = Resolver(registries)
-            try:
-                reference = parse_reference(f"{second.host}/a/b:tag")
-                found = await resolver.resolve(reference, credentials=Credentials("me", "secret"))
-                assert not found.repository.endpoint.mirror
-                assert found.top.data == MANIFEST
-                assert await resolver.tags(reference, credentials=ANONYMOUS) == ["tag"]
-                assert first.requests
-                assert all(given is None for *_, given in first.requests)
-            finally:
-                await registries.close()
-
-    asyncio.run(main())
+async def test_a_mirror_that_fails_in_any_way_is_passed_over(make_registries, start_double, mirror):
+    real = serve({"tag": MANIFEST, "list": b'{"tags":["tag"]}'})
+    first = await start_double(mirror)
+    second = await start_double(real)
+    registries = make_registries(RegistrySettings(mirrors_of={second.host: (first.base,)}))
+    resolver = Resolver(registries)
+    reference = parse_reference(f"{second.host}/a/b:tag")
+    found = await resolver.resolve(reference, credentials=Credentials("me", "secret"))
+    assert not found.repository.endpoint.mirror
+    assert found.top.data == MANIFEST
+    assert await resolver.tags(reference, credentials=ANONYMOUS) == ["tag"]
+    assert first.requests
+    assert all(given is None for *_, given in first.requests)
 
 
 def test_missing_manifests_are_not_found():

@@ -1,6 +1,5 @@
 """Certificates: who is believed, and what is said of those who aren't."""
 
-import asyncio
 import datetime as dt
 import ipaddress
 import socket
@@ -109,118 +108,100 @@ class Server:
         (-1, "certificate has expired or is not yet valid"),
     ],
 )
-def test_an_unknown_certificate_is_refused_in_dockers_words(tmp_path, days, text):
-    async def main():
-        certificate = make_certificate(tmp_path, "server", days=days)
-        certs = tmp_path / "certs.d"
-        async with Server(certificate) as port:
-            if days < 0:
-                folder = certs / f"{NAME}:{port}"
-                folder.mkdir(parents=True)
-                (folder / "ca.crt").write_bytes(certificate.read_bytes())
-            with pytest.raises(Unreachable) as caught:
-                await try_it(RegistrySettings(certs_dir=certs), port)
-        assert caught.value.message == (
-            f'Get "https://{NAME}:{port}/v2/": tls: failed to verify certificate: x509: {text}'
-        )
-
-    asyncio.run(main())
-
-
-def test_certs_d_is_honoured_and_read_anew(tmp_path):
-    async def main():
-        certificate = make_certificate(tmp_path / "server", "server")
-        client = make_certificate(tmp_path / "client", "client")
-        async with Server(certificate, clients=client) as port:
-            folder = tmp_path / "certs.d" / f"{NAME}:{port}"
-            registries = Registries(RegistrySettings(certs_dir=tmp_path / "certs.d"))
-            reference = parse_reference(f"{NAME}:{port}/x")
-
-            async def ask():
-                registries._discovered.clear()
-                return await registries.repository(reference, ANONYMOUS, actions=PULL)
-
-            with pytest.raises(Unreachable, match="unknown authority"):
-                await ask()
+async def test_an_unknown_certificate_is_refused_in_dockers_words(tmp_path, days, text):
+    certificate = make_certificate(tmp_path, "server", days=days)
+    certs = tmp_path / "certs.d"
+    async with Server(certificate) as port:
+        if days < 0:
+            folder = certs / f"{NAME}:{port}"
             folder.mkdir(parents=True)
             (folder / "ca.crt").write_bytes(certificate.read_bytes())
-            with pytest.raises(Unreachable, match=r"(?i)certificate required|EOF|reset"):
-                await ask()
-            (folder / "client.cert").write_bytes(client.read_bytes())
-            with pytest.raises(InvalidArgument, match=r"^missing key client.key for client cert"):
-                await ask()
-            (folder / "client.key").write_bytes(client.with_suffix(".key").read_bytes())
-            assert (await ask()).endpoint.base == f"https://{NAME}:{port}"
-            (folder / "client.cert").unlink()
-            with pytest.raises(InvalidArgument, match=r"^missing client certificate client.cert"):
-                await ask()
-            await registries.close()
-
-    asyncio.run(main())
+        with pytest.raises(Unreachable) as caught:
+            await try_it(RegistrySettings(certs_dir=certs), port)
+    assert caught.value.message == (
+        f'Get "https://{NAME}:{port}/v2/": tls: failed to verify certificate: x509: {text}'
+    )
 
 
-def test_plain_http_only_where_configured(tmp_path):
-    async def main():
-        async with Server() as port:
-            settings = RegistrySettings(certs_dir=tmp_path)
-            with pytest.raises(Unreachable, match="server gave HTTP response to HTTPS client"):
-                await try_it(settings, port)
-            for insecure in (NAME, f"{NAME}:{port}"):
-                settings = RegistrySettings(certs_dir=tmp_path, insecure=(insecure,))
-                found = await try_it(settings, port)
-                assert found.endpoint.base == f"http://{NAME}:{port}"
-            assert (await try_it(RegistrySettings(), port, "localhost")).endpoint.insecure
+async def test_certs_d_is_honoured_and_read_anew(tmp_path):
+    certificate = make_certificate(tmp_path / "server", "server")
+    client = make_certificate(tmp_path / "client", "client")
+    async with Server(certificate, clients=client) as port:
+        folder = tmp_path / "certs.d" / f"{NAME}:{port}"
+        registries = Registries(RegistrySettings(certs_dir=tmp_path / "certs.d"))
+        reference = parse_reference(f"{NAME}:{port}/x")
 
-    asyncio.run(main())
+        async def ask():
+            registries._discovered.clear()
+            return await registries.repository(reference, ANONYMOUS, actions=PULL)
 
-
-def test_networks_of_insecure_registries_count_for_names(tmp_path, monkeypatch):
-    async def main():
-        settings = RegistrySettings(certs_dir=tmp_path, insecure=("10.0.0.0/8", "127.0.0.0/8"))
-        async with Server() as port:
-            assert (await try_it(settings, port)).endpoint.base == f"http://{NAME}:{port}"
-            with pytest.raises(Unreachable, match="HTTP response to HTTPS client"):
-                await try_it(RegistrySettings(insecure=("10.0.0.0/8",)), port)
-        async with Server(make_certificate(tmp_path, "server")) as port:
-            assert (await try_it(settings, port)).endpoint.base == f"https://{NAME}:{port}"
-
-    asyncio.run(main())
-
-
-def test_a_name_is_not_trusted_for_its_address_where_a_proxy_looks_it_up(tmp_path):
-    async def main():
-        async with Server() as port, Server() as proxy:
-            settings = RegistrySettings(
-                certs_dir=tmp_path,
-                insecure=("127.0.0.0/8",),
-                proxies=Proxies(http=f"http://127.0.0.1:{proxy}"),
-            )
-            with pytest.raises(Unreachable, match="HTTP response to HTTPS client"):
-                await try_it(settings, port)
-
-    asyncio.run(main())
+        with pytest.raises(Unreachable, match="unknown authority"):
+            await ask()
+        folder.mkdir(parents=True)
+        (folder / "ca.crt").write_bytes(certificate.read_bytes())
+        with pytest.raises(Unreachable, match=r"(?i)certificate required|EOF|reset"):
+            await ask()
+        (folder / "client.cert").write_bytes(client.read_bytes())
+        with pytest.raises(InvalidArgument, match=r"^missing key client.key for client cert"):
+            await ask()
+        (folder / "client.key").write_bytes(client.with_suffix(".key").read_bytes())
+        assert (await ask()).endpoint.base == f"https://{NAME}:{port}"
+        (folder / "client.cert").unlink()
+        with pytest.raises(InvalidArgument, match=r"^missing client certificate client.cert"):
+            await ask()
+        await registries.close()
 
 
-def test_a_name_that_leaves_those_networks_is_not_followed():
+async def test_plain_http_only_where_configured(tmp_path):
+    async with Server() as port:
+        settings = RegistrySettings(certs_dir=tmp_path)
+        with pytest.raises(Unreachable, match="server gave HTTP response to HTTPS client"):
+            await try_it(settings, port)
+        for insecure in (NAME, f"{NAME}:{port}"):
+            settings = RegistrySettings(certs_dir=tmp_path, insecure=(insecure,))
+            found = await try_it(settings, port)
+            assert found.endpoint.base == f"http://{NAME}:{port}"
+        assert (await try_it(RegistrySettings(), port, "localhost")).endpoint.insecure
+
+
+async def test_networks_of_insecure_registries_count_for_names(tmp_path, monkeypatch):
+    settings = RegistrySettings(certs_dir=tmp_path, insecure=("10.0.0.0/8", "127.0.0.0/8"))
+    async with Server() as port:
+        assert (await try_it(settings, port)).endpoint.base == f"http://{NAME}:{port}"
+        with pytest.raises(Unreachable, match="HTTP response to HTTPS client"):
+            await try_it(RegistrySettings(insecure=("10.0.0.0/8",)), port)
+    async with Server(make_certificate(tmp_path, "server")) as port:
+        assert (await try_it(settings, port)).endpoint.base == f"https://{NAME}:{port}"
+
+
+async def test_a_name_is_not_trusted_for_its_address_where_a_proxy_looks_it_up(tmp_path):
+    async with Server() as port, Server() as proxy:
+        settings = RegistrySettings(
+            certs_dir=tmp_path,
+            insecure=("127.0.0.0/8",),
+            proxies=Proxies(http=f"http://127.0.0.1:{proxy}"),
+        )
+        with pytest.raises(Unreachable, match="HTTP response to HTTPS client"):
+            await try_it(settings, port)
+
+
+async def test_a_name_that_leaves_those_networks_is_not_followed():
     addresses = ["10.1.2.3"]
 
     class Names:
         async def resolve(self, host, port=0, family=0):
             return [{"hostname": host, "host": one, "port": port} for one in addresses]
 
-    async def main():
-        resolver = GuardedResolver()
-        resolver._inner = Names()
-        assert not await resolver.trust(NAME, ["192.168.0.0/16"])
-        assert await resolver.trust(NAME, ["10.0.0.0/8"])
-        addresses.append("198.51.100.1")
-        assert [one["host"] for one in await resolver.resolve(NAME)] == ["10.1.2.3"]
-        assert len(await resolver.resolve("other.example")) == 2
-        del addresses[0]
-        with pytest.raises(OSError, match="has left the networks"):
-            await resolver.resolve(NAME)
-
-    asyncio.run(main())
+    resolver = GuardedResolver()
+    resolver._inner = Names()
+    assert not await resolver.trust(NAME, ["192.168.0.0/16"])
+    assert await resolver.trust(NAME, ["10.0.0.0/8"])
+    addresses.append("198.51.100.1")
+    assert [one["host"] for one in await resolver.resolve(NAME)] == ["10.1.2.3"]
+    assert len(await resolver.resolve("other.example")) == 2
+    del addresses[0]
+    with pytest.raises(OSError, match="has left the networks"):
+        await resolver.resolve(NAME)
 
 
 def test_cas_made_by_dockers_recipe_are_believed():
@@ -229,12 +210,9 @@ def test_cas_made_by_dockers_recipe_are_believed():
     assert not context.verify_flags & ssl.VERIFY_X509_STRICT
 
 
-def test_an_insecure_registry_may_have_any_certificate(tmp_path):
-    async def main():
-        async with Server(make_certificate(tmp_path, "server")) as port:
-            settings = RegistrySettings(insecure=(NAME,), certs_dir=tmp_path / "none")
-            assert (await try_it(settings, port)).endpoint.base.startswith("https://")
-            found = await try_it(RegistrySettings(), port, "127.0.0.1")
-            assert found.endpoint.base.startswith("https://")
-
-    asyncio.run(main())
+async def test_an_insecure_registry_may_have_any_certificate(tmp_path):
+    async with Server(make_certificate(tmp_path, "server")) as port:
+        settings = RegistrySettings(insecure=(NAME,), certs_dir=tmp_path / "none")
+        assert (await try_it(settings, port)).endpoint.base.startswith("https://")
+        found = await try_it(RegistrySettings(), port, "127.0.0.1")
+        assert found.endpoint.base.startswith("https://")

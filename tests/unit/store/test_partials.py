@@ -106,7 +106,8 @@ def test_a_suspended_layer_is_finished_by_the_next(store, make_tar, partial, tmp
         second = LayerIngest(store.content, store.snapshotter, lease, (digest, len(data)))
         assert second.kept_bytes == half
         second.write(data[half:])
-        layer = second.finish(digest, len(data), sha256_of(plain))
+        layer = second.finish(digest, len(data))
+        assert layer.diff_id == sha256_of(plain)
     assert store.content.read(digest) == data
     assert (layer.stage.path / "b").read_text() == "x"
     assert partial() == set()

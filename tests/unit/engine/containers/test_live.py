@@ -6,31 +6,25 @@ import pytest
 from sampan.engine.containers.live import Background, LiveContainers, NotRunning, Outcome
 
 
-def test_waiters_are_told_once_and_forgotten():
-    async def main():
-        live = LiveContainers()
-        exit_waiter, removal_waiter = live.wait_for_exit("a"), live.wait_for_removal("a")
-        cancelled = live.wait_for_exit("a")
-        cancelled.cancel()
-        live.tell_exit("a", Outcome(3))
-        assert (await exit_waiter).exit_code == 3
-        assert not removal_waiter.done()
-        live.tell_removal("a", Outcome(3, "disk"))
-        assert (await removal_waiter).error == "disk"
-        await asyncio.sleep(0)
-        assert live._entries == {}
-
-    asyncio.run(main())
+async def test_waiters_are_told_once_and_forgotten():
+    live = LiveContainers()
+    exit_waiter, removal_waiter = live.wait_for_exit("a"), live.wait_for_removal("a")
+    cancelled = live.wait_for_exit("a")
+    cancelled.cancel()
+    live.tell_exit("a", Outcome(3))
+    assert (await exit_waiter).exit_code == 3
+    assert not removal_waiter.done()
+    live.tell_removal("a", Outcome(3, "disk"))
+    assert (await removal_waiter).error == "disk"
+    await asyncio.sleep(0)
+    assert live._entries == {}
 
 
-def test_a_removal_ends_waits_for_an_exit():
-    async def main():
-        live = LiveContainers()
-        waiter = live.wait_for_exit("a")
-        live.tell_removal("a", Outcome(0))
-        assert (await waiter).exit_code == 0
-
-    asyncio.run(main())
+async def test_a_removal_ends_waits_for_an_exit():
+    live = LiveContainers()
+    waiter = live.wait_for_exit("a")
+    live.tell_removal("a", Outcome(0))
+    assert (await waiter).exit_code == 0
 
 
 def test_without_a_task_nothing_runs():
@@ -65,17 +59,14 @@ def test_background_finishes_what_must_be_and_cancels_the_rest(caplog):
     assert "what=broken" in caplog.text
 
 
-def test_background_closes_while_a_task_is_ending():
+async def test_background_closes_while_a_task_is_ending():
     """It has ended, and nobody has been told yet."""
 
     async def nothing():
         pass
 
-    async def main():
-        background = Background()
-        task = background.spawn(nothing(), what="short")
-        await asyncio.sleep(0)
-        assert task.done()
-        await background.aclose()
-
-    asyncio.run(main())
+    background = Background()
+    task = background.spawn(nothing(), what="short")
+    await asyncio.sleep(0)
+    assert task.done()
+    await background.aclose()

@@ -19,18 +19,10 @@ from unit.engine.containers.samples import container
 
 
 @pytest.fixture
-def play(tmp_path):
-    def run(scenario):
-        async def main():
-            database = Database(tmp_path / "db")
-            try:
-                await scenario(lambda: opened(database))
-            finally:
-                database.close()
-
-        asyncio.run(main())
-
-    return run
+def open_registry(tmp_path):
+    database = Database(tmp_path / "db")
+    yield partial(opened, database)
+    database.close()
 
 
 async def opened(database) -> ContainerRegistry:
@@ -46,147 +38,120 @@ async def added(registry, name="box"):
     return one
 
 
-def test_containers_are_found_by_id_name_and_prefix(play):
-    async def scenario(open_registry):
-        registry = await open_registry()
-        one = await added(registry)
-        for text in (one.id, "box", "/box", one.id[:8]):
-            assert registry.get(text) is one
-        with pytest.raises(NoSuchContainer, match="No such container: nope"):
-            registry.get("nope")
-        for number in range(17):
-            await added(registry, f"b{number}")
-        twice = next(
-            digit
-            for digit in "0123456789abcdef"
-            if sum(other.id.startswith(digit) for other in registry.list()) > 1
-        )
-        with pytest.raises(AmbiguousId, match="Multiple IDs found with provided prefix"):
-            registry.get(twice)
-
-    play(scenario)
+async def test_containers_are_found_by_id_name_and_prefix(open_registry):
+    registry = await open_registry()
+    one = await added(registry)
+    for text in (one.id, "box", "/box", one.id[:8]):
+        assert registry.get(text) is one
+    with pytest.raises(NoSuchContainer, match="No such container: nope"):
+        registry.get("nope")
+    for number in range(17):
+        await added(registry, f"b{number}")
+    twice = next(
+        digit
+        for digit in "0123456789abcdef"
+        if sum(other.id.startswith(digit) for other in registry.list()) > 1
+    )
+    with pytest.raises(AmbiguousId, match="Multiple IDs found with provided prefix"):
+        registry.get(twice)
 
 
-def test_a_name_has_one_holder_until_it_is_removed(play):
-    async def scenario(open_registry):
-        registry = await open_registry()
-        one = await added(registry)
-        with pytest.raises(NameTaken, match=f'name "/box" is already in use .* "{one.id}"'):
-            registry.reserve("box", container().id)
-        with pytest.raises(ZeroDivisionError), registry.reserved("other", container().id):
-            raise ZeroDivisionError
-        assert not registry.is_taken("other")
-        await registry.remove(one.id)
-        assert not registry.is_taken("box")
-
-    play(scenario)
+async def test_a_name_has_one_holder_until_it_is_removed(open_registry):
+    registry = await open_registry()
+    one = await added(registry)
+    with pytest.raises(NameTaken, match=f'name "/box" is already in use .* "{one.id}"'):
+        registry.reserve("box", container().id)
+    with pytest.raises(ZeroDivisionError), registry.reserved("other", container().id):
+        raise ZeroDivisionError
+    assert not registry.is_taken("other")
+    await registry.remove(one.id)
+    assert not registry.is_taken("box")
 
 
-def test_committed_changes_survive_and_unsaved_ones_do_not(play):
-    async def scenario(open_registry):
-        registry = await open_registry()
-        one = await added(registry)
-        await registry.update(one.id, partial(record.renamed, name="new"))
-        await registry.update_unsaved(one.id, partial(record.paused, value=True))
-        assert registry.get(one.id).state.paused
-        again = await open_registry()
-        assert again.get(one.id).name == "new"
-        assert not again.get(one.id).state.paused
-
-    play(scenario)
+async def test_committed_changes_survive_and_unsaved_ones_do_not(open_registry):
+    registry = await open_registry()
+    one = await added(registry)
+    await registry.update(one.id, partial(record.renamed, name="new"))
+    await registry.update_unsaved(one.id, partial(record.paused, value=True))
+    assert registry.get(one.id).state.paused
+    again = await open_registry()
+    assert again.get(one.id).name == "new"
+    assert not again.get(one.id).state.paused
 
 
-def test_what_is_about_to_be_removed_is_saved_without_a_sync(play, monkeypatch):
+async def test_what_is_about_to_be_removed_is_saved_without_a_sync(open_registry, monkeypatch):
     unsynced = []
     put = Documents.put_unsynced
     monkeypatch.setattr(
         Documents, "put_unsynced", lambda *words: (unsynced.append(words[1]), put(*words))
     )
 
-    async def scenario(open_registry):
-        registry = await open_registry()
-        one, other = await added(registry), await added(registry, "other")
-        with registry.leaving(one.id):
-            await registry.update(one.id, record.stop_asked)
-            await registry.update(other.id, record.stop_asked)
-        await registry.update(one.id, partial(record.renamed, name="new"))
-        again = (await open_registry()).get(one.id)
-        assert (again.state.manually_stopped, again.name) == (True, "new")
-        assert unsynced == [one.id]
-
-    play(scenario)
+    registry = await open_registry()
+    one, other = await added(registry), await added(registry, "other")
+    with registry.leaving(one.id):
+        await registry.update(one.id, record.stop_asked)
+        await registry.update(other.id, record.stop_asked)
+    await registry.update(one.id, partial(record.renamed, name="new"))
+    again = (await open_registry()).get(one.id)
+    assert (again.state.manually_stopped, again.name) == (True, "new")
+    assert unsynced == [one.id]
 
 
-def test_concurrent_updates_do_not_lose_each_other(play):
-    async def scenario(open_registry):
-        registry = await open_registry()
-        one = await added(registry)
-        await asyncio.gather(
-            *(registry.update(one.id, partial(_count, by=1)) for _ in range(20)),
-            registry.update(one.id, partial(record.paused, value=True)),
-        )
-        assert registry.get(one.id).restart_count == 20
-        assert registry.get(one.id).state.paused
-
-    play(scenario)
+async def test_concurrent_updates_do_not_lose_each_other(open_registry):
+    registry = await open_registry()
+    one = await added(registry)
+    await asyncio.gather(
+        *(registry.update(one.id, partial(_count, by=1)) for _ in range(20)),
+        registry.update(one.id, partial(record.paused, value=True)),
+    )
+    assert registry.get(one.id).restart_count == 20
+    assert registry.get(one.id).state.paused
 
 
 def _count(one, by):
     return replace(one, restart_count=one.restart_count + by)
 
 
-def test_a_removed_container_can_not_be_changed(play):
-    async def scenario(open_registry):
-        registry = await open_registry()
-        one = await added(registry)
-        await registry.remove(one.id)
-        with pytest.raises(NoSuchContainer):
-            await registry.update(one.id, record.stop_asked)
-        assert (await open_registry()).list() == []
-
-    play(scenario)
+async def test_a_removed_container_can_not_be_changed(open_registry):
+    registry = await open_registry()
+    one = await added(registry)
+    await registry.remove(one.id)
+    with pytest.raises(NoSuchContainer):
+        await registry.update(one.id, record.stop_asked)
+    assert (await open_registry()).list() == []
 
 
-def test_users_dont_wait_for_ever_behind_a_start_that_hangs(play):
-    async def scenario(open_registry):
-        registry = await open_registry()
-        one = await added(registry)
-        async with registry.lock(one.id):
-            with pytest.raises(Busy, match="still being started or removed"):
-                async with registry.lock_in_time(one.id, 0.01):
-                    pass
-        async with registry.lock_in_time(one.id, 0.01):
-            pass
-
-    play(scenario)
+async def test_users_dont_wait_for_ever_behind_a_start_that_hangs(open_registry):
+    registry = await open_registry()
+    one = await added(registry)
+    async with registry.lock(one.id):
+        with pytest.raises(Busy, match="still being started or removed"):
+            async with registry.lock_in_time(one.id, 0.01):
+                pass
+    async with registry.lock_in_time(one.id, 0.01):
+        pass
 
 
-def test_users_of_an_image_follow_every_change(play):
-    async def scenario(open_registry):
-        registry = await open_registry()
-        first, second = await added(registry, "a"), await added(registry, "b")
-        assert {one.id for one in registry.using_image(first.image_id)} == {first.id, second.id}
-        mounted = MountPoint(type="image", source="x", destination="/x", image_id="sha256:other")
-        await registry.update(second.id, lambda one: replace(one, mounts=(mounted,)))
-        assert [one.id for one in registry.using_image("sha256:other")] == [second.id]
-        third = await added(registry, "c")
-        await registry.remove(first.id)
-        assert {one.id for one in registry.using_image(first.image_id)} == {second.id, third.id}
-
-    play(scenario)
+async def test_users_of_an_image_follow_every_change(open_registry):
+    registry = await open_registry()
+    first, second = await added(registry, "a"), await added(registry, "b")
+    assert {one.id for one in registry.using_image(first.image_id)} == {first.id, second.id}
+    mounted = MountPoint(type="image", source="x", destination="/x", image_id="sha256:other")
+    await registry.update(second.id, lambda one: replace(one, mounts=(mounted,)))
+    assert [one.id for one in registry.using_image("sha256:other")] == [second.id]
+    third = await added(registry, "c")
+    await registry.remove(first.id)
+    assert {one.id for one in registry.using_image(first.image_id)} == {second.id, third.id}
 
 
-def test_many_images_are_asked_for_with_one_look_at_the_containers(play):
-    async def scenario(open_registry):
-        registry = await open_registry()
-        for number in range(50):
-            await added(registry, f"c{number}")
-        registry._records = records = CountingDict(registry._records)
-        for number in range(100):
-            assert registry.using_image(f"sha256:{number}") == []
-        assert records.walks == 1
-
-    play(scenario)
+async def test_many_images_are_asked_for_with_one_look_at_the_containers(open_registry):
+    registry = await open_registry()
+    for number in range(50):
+        await added(registry, f"c{number}")
+    registry._records = records = CountingDict(registry._records)
+    for number in range(100):
+        assert registry.using_image(f"sha256:{number}") == []
+    assert records.walks == 1
 
 
 class CountingDict(dict):

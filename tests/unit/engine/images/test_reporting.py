@@ -21,18 +21,15 @@ def test_objects_come_in_order():
     assert [item["status"] for item in collect(work)] == ["0", "1", "2"]
 
 
-def test_a_failure_is_raised_after_what_was_reported():
+async def test_a_failure_is_raised_after_what_was_reported():
     async def work(report):
         report(status("begun"))
         raise NotFound("nothing")
 
-    async def main():
-        stream = read_progress(work)
-        assert await anext(stream) == status("begun")
-        with pytest.raises(NotFound):
-            await anext(stream)
-
-    asyncio.run(main())
+    stream = read_progress(work)
+    assert await anext(stream) == status("begun")
+    with pytest.raises(NotFound):
+        await anext(stream)
 
 
 def test_a_slow_reader_gets_the_newest_bar_in_its_place():
@@ -49,7 +46,7 @@ def test_a_slow_reader_gets_the_newest_bar_in_its_place():
     ]
 
 
-def test_a_reader_that_leaves_cancels_the_work():
+async def test_a_reader_that_leaves_cancels_the_work():
     state = []
 
     async def work(report):
@@ -60,13 +57,10 @@ def test_a_reader_that_leaves_cancels_the_work():
             state.append("cancelled")
             raise
 
-    async def main():
-        stream = read_progress(work)
-        await anext(stream)
-        await stream.aclose()
-        assert state == ["cancelled"]
-
-    asyncio.run(main())
+    stream = read_progress(work)
+    await anext(stream)
+    await stream.aclose()
+    assert state == ["cancelled"]
 
 
 def test_bars_are_rationed_but_the_last_one_is_shown():

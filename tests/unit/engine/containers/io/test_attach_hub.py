@@ -22,14 +22,11 @@ class Short:
         return self.streams.pop()
 
 
-def test_nobody_waits_for_a_start_that_failed_at_another_client():
-    async def scenario():
-        hub = AttachHub()
-        wanted = {"stdin": False, "stdout": True, "stderr": True}
-        clients = [hub.register("c1", **wanted) for _ in range(3)]
-        with pytest.raises(OSError, match="Too many open files"):
-            await hub.connect("c1", Short())
-        found = [await asyncio.wait_for(client.stream(), 10) for client in clients]
-        assert [type(stream) for stream in found] == [Stream, type(None), type(None)]
-
-    asyncio.run(scenario())
+async def test_nobody_waits_for_a_start_that_failed_at_another_client():
+    hub = AttachHub()
+    wanted = {"stdin": False, "stdout": True, "stderr": True}
+    clients = [hub.register("c1", **wanted) for _ in range(3)]
+    with pytest.raises(OSError, match="Too many open files"):
+        await hub.connect("c1", Short())
+    found = [await asyncio.wait_for(client.stream(), 10) for client in clients]
+    assert [type(stream) for stream in found] == [Stream, type(None), type(None)]

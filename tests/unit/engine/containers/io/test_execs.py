@@ -114,47 +114,40 @@ async def execs_of(one, task, tmp_path):
         database.close()
 
 
-def test_a_resize_waits_for_the_start_under_way(tmp_path) -> None:
-    async def scenario() -> None:
-        one, task = container(state=State(pid=7)), SlowTask()
-        async with execs_of(one, task, tmp_path) as execs:
-            made = await execs.create(one.id, ExecCreate(Cmd=["sh"], Tty=True))
-            starting = asyncio.ensure_future(execs.start(made, ExecStart(Tty=True)))
-            resizing = asyncio.ensure_future(execs.resize(made, rows=25, columns=80))
-            await asyncio.sleep(0.05)
-            assert not resizing.done()
-            task.go.set()
-            await starting
-            await resizing
-            assert task.sizes == [(25, 80)]
-
-    asyncio.run(scenario())
+async def test_a_resize_waits_for_the_start_under_way(tmp_path) -> None:
+    one, task = container(state=State(pid=7)), SlowTask()
+    async with execs_of(one, task, tmp_path) as execs:
+        made = await execs.create(one.id, ExecCreate(Cmd=["sh"], Tty=True))
+        starting = asyncio.ensure_future(execs.start(made, ExecStart(Tty=True)))
+        resizing = asyncio.ensure_future(execs.resize(made, rows=25, columns=80))
+        await asyncio.sleep(0.05)
+        assert not resizing.done()
+        task.go.set()
+        await starting
+        await resizing
+        assert task.sizes == [(25, 80)]
 
 
-def test_an_exec_waits_for_the_start_of_its_container(tmp_path) -> None:
-    async def scenario() -> None:
-        one, task = container(state=State()), SlowTask()
-        async with execs_of(one, task, tmp_path) as execs:
-            with task.starts.underway(one.id):
-                making = asyncio.ensure_future(execs.create(one.id, ExecCreate(Cmd=["sh"])))
-                await asyncio.sleep(0.01)
-                await execs.registry.update(one.id, lambda old: replace(old, state=State(pid=7)))
-            assert await making
-
-    asyncio.run(scenario())
+async def test_an_exec_waits_for_the_start_of_its_container(tmp_path) -> None:
+    one, task = container(state=State()), SlowTask()
+    async with execs_of(one, task, tmp_path) as execs:
+        with task.starts.underway(one.id):
+            making = asyncio.ensure_future(execs.create(one.id, ExecCreate(Cmd=["sh"])))
+            await asyncio.sleep(0.01)
+            await execs.registry.update(one.id, lambda old: replace(old, state=State(pid=7)))
+        assert await making
 
 
-def test_a_resize_of_an_exec_that_nobody_starts_fails_in_the_end(tmp_path, monkeypatch) -> None:
+async def test_a_resize_of_an_exec_that_nobody_starts_fails_in_the_end(
+    tmp_path, monkeypatch
+) -> None:
     monkeypatch.setattr(execs_module, "START_S", 0.01)
 
-    async def scenario() -> None:
-        one = container(state=State(pid=7))
-        async with execs_of(one, SlowTask(), tmp_path) as execs:
-            made = await execs.create(one.id, ExecCreate(Cmd=["sh"], Tty=True))
-            with pytest.raises(Internal, match="timeout waiting for exec session ready"):
-                await execs.resize(made, rows=25, columns=80)
-
-    asyncio.run(scenario())
+    one = container(state=State(pid=7))
+    async with execs_of(one, SlowTask(), tmp_path) as execs:
+        made = await execs.create(one.id, ExecCreate(Cmd=["sh"], Tty=True))
+        with pytest.raises(Internal, match="timeout waiting for exec session ready"):
+            await execs.resize(made, rows=25, columns=80)
 
 
 class Said:
@@ -173,80 +166,67 @@ class Said:
         pass
 
 
-def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(tmp_path) -> None:
-    async def scenario() -> None:
-        one, task = container(state=State(pid=7)), SlowTask()
-        task.stream, task.killed = Said(), []
+async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(tmp_path) -> None:
+    one, task = container(state=State(pid=7)), SlowTask()
+    task.stream, task.killed = Said(), []
+    task.go.set()
+    async with execs_of(one, task, tmp_path) as execs:
+        with pytest.raises(ProbeTimedOut) as failure:
+            await execs.run(one, ("curl",), limit_s=0.05, keep_bytes=4096)
+    assert failure.value.output == frame(Stream.STDOUT, b"x" * 4096)
+    assert task.killed == [9]
+
+
+async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(tmp_path) -> None:
+    one, task = container(state=State(pid=7)), SlowTask()
+    ended = asyncio.get_running_loop().create_future()
+
+    async def kill(number):
+        ended.set_result(number)
+
+    task.stream, task.kill = Said(), kill
+    async with execs_of(one, task, tmp_path) as execs:
+        with pytest.raises(ProbeTimedOut):
+            await execs.run(one, ("curl",), limit_s=0.05, keep_bytes=4096)
         task.go.set()
-        async with execs_of(one, task, tmp_path) as execs:
-            with pytest.raises(ProbeTimedOut) as failure:
-                await execs.run(one, ("curl",), limit_s=0.05, keep_bytes=4096)
-        assert failure.value.output == frame(Stream.STDOUT, b"x" * 4096)
-        assert task.killed == [9]
-
-    asyncio.run(scenario())
+        assert await asyncio.wait_for(ended, 10) == 9
 
 
-def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(tmp_path) -> None:
-    async def scenario() -> None:
-        one, task = container(state=State(pid=7)), SlowTask()
-        ended = asyncio.get_running_loop().create_future()
-
-        async def kill(number):
-            ended.set_result(number)
-
-        task.stream, task.kill = Said(), kill
-        async with execs_of(one, task, tmp_path) as execs:
-            with pytest.raises(ProbeTimedOut):
-                await execs.run(one, ("curl",), limit_s=0.05, keep_bytes=4096)
-            task.go.set()
-            assert await asyncio.wait_for(ended, 10) == 9
-
-    asyncio.run(scenario())
-
-
-def test_an_exec_runs_once(tmp_path) -> None:
-    async def scenario() -> None:
-        one, task = container(state=State(pid=7)), SlowTask()
-        task.stream = Said()
-        task.go.set()
-        async with execs_of(one, task, tmp_path) as execs:
-            made = await execs.create(one.id, ExecCreate(Cmd=["sh"], DetachKeys="ctrl-a"))
+async def test_an_exec_runs_once(tmp_path) -> None:
+    one, task = container(state=State(pid=7)), SlowTask()
+    task.stream = Said()
+    task.go.set()
+    async with execs_of(one, task, tmp_path) as execs:
+        made = await execs.create(one.id, ExecCreate(Cmd=["sh"], DetachKeys="ctrl-a"))
+        await execs.start(made, ExecStart())
+        with pytest.raises(Conflict, match=f"exec command {made} is already running"):
             await execs.start(made, ExecStart())
-            with pytest.raises(Conflict, match=f"exec command {made} is already running"):
-                await execs.start(made, ExecStart())
-            assert (await execs.inspect(made)).DetachKeys == "AQ=="
-            other = await execs.create(one.id, ExecCreate(Cmd=["sh"], WorkingDir="tmp"))
-            with pytest.raises(LaunchFailed, match="Cwd must be an absolute path"):
-                await execs.start(other, ExecStart())
-            with pytest.raises(Conflict, match=f"exec command {other} has already run"):
-                await execs.start(other, ExecStart())
-            with pytest.raises(NotFound, match="no such exec"):
-                await execs.resize(other, rows=1, columns=1)
-            task.task = LiveContainers().task  # which has none
-            with pytest.raises(Conflict, match="is not running"):
-                await execs.resize(made, rows=1, columns=1)
-
-    asyncio.run(scenario())
+        assert (await execs.inspect(made)).DetachKeys == "AQ=="
+        other = await execs.create(one.id, ExecCreate(Cmd=["sh"], WorkingDir="tmp"))
+        with pytest.raises(LaunchFailed, match="Cwd must be an absolute path"):
+            await execs.start(other, ExecStart())
+        with pytest.raises(Conflict, match=f"exec command {other} has already run"):
+            await execs.start(other, ExecStart())
+        with pytest.raises(NotFound, match="no such exec"):
+            await execs.resize(other, rows=1, columns=1)
+        task.task = LiveContainers().task  # which has none
+        with pytest.raises(Conflict, match="is not running"):
+            await execs.resize(made, rows=1, columns=1)
 
 
-def test_an_exec_in_a_container_that_ends_in_this_moment_says_so(tmp_path) -> None:
-    async def scenario() -> None:
-        one, task = container(state=State(pid=7)), SlowTask()
+async def test_an_exec_in_a_container_that_ends_in_this_moment_says_so(tmp_path) -> None:
+    one, task = container(state=State(pid=7)), SlowTask()
 
-        async def exec_too_late(_spec):
-            raise MonitorGone("no monitor")
+    async def exec_too_late(_spec):
+        raise MonitorGone("no monitor")
 
-        task.exec = exec_too_late
-        async with execs_of(one, task, tmp_path) as execs:
-            made = await execs.create(one.id, ExecCreate(Cmd=["sh"]))
-            with pytest.raises(Conflict, match=f"container {one.id} is not running"):
-                await execs.start(made, ExecStart())
-
-    asyncio.run(scenario())
+    task.exec = exec_too_late
+    async with execs_of(one, task, tmp_path) as execs:
+        made = await execs.create(one.id, ExecCreate(Cmd=["sh"]))
+        with pytest.raises(Conflict, match=f"container {one.id} is not running"):
+            await execs.start(made, ExecStart())
 
 
-@pytest.mark.anyio
 @pytest.mark.parametrize("later", [State(started_ns=1), State(pid=8, started_ns=2)])
 async def test_an_exec_belongs_to_the_run_for_which_it_was_created(tmp_path, monkeypatch, later):
     monkeypatch.setattr(execs_module, "KEPT_FINISHED", 1)

@@ -56,90 +56,69 @@ async def _all(session: Session) -> bytes:
     return got
 
 
-def test_output_flows_to_its_end_and_input_to_the_process() -> None:
-    async def main() -> None:
-        stream = FakeStream(b"one", b"two")
-        session = Session(Ready(stream), tty=False, stdin=True)
-        await session.write(b"in")
-        await session.close_stdin()
-        assert await _all(session) == b"onetwo"
-        assert (stream.written, stream.half_closed) == (b"in", True)
-        await session.aclose()
-        assert stream.closed
-
-    asyncio.run(main())
+async def test_output_flows_to_its_end_and_input_to_the_process() -> None:
+    stream = FakeStream(b"one", b"two")
+    session = Session(Ready(stream), tty=False, stdin=True)
+    await session.write(b"in")
+    await session.close_stdin()
+    assert await _all(session) == b"onetwo"
+    assert (stream.written, stream.half_closed) == (b"in", True)
+    await session.aclose()
+    assert stream.closed
 
 
-def test_input_without_stdin_is_dropped() -> None:
-    async def main() -> None:
-        stream = FakeStream()
-        session = Session(Ready(stream), tty=False, stdin=False)
-        await session.write(b"in")
-        await session.close_stdin()
-        assert (stream.written, stream.half_closed) == (b"", False)
-
-    asyncio.run(main())
+async def test_input_without_stdin_is_dropped() -> None:
+    stream = FakeStream()
+    session = Session(Ready(stream), tty=False, stdin=False)
+    await session.write(b"in")
+    await session.close_stdin()
+    assert (stream.written, stream.half_closed) == (b"", False)
 
 
-def test_detach_keys_end_the_reading_and_tell_once() -> None:
-    async def main() -> None:
-        stream, told = FakeStream(endless=True), []
-        session = Session(
-            Ready(stream), tty=True, stdin=True, keys=b"\x10\x11", on_detach=lambda: told.append(1)
-        )
-        async with asyncio.TaskGroup() as group:
-            group.create_task(_all(session))
-            await session.write(b"ls\x10\x11more")
-        await session.write(b"after")
-        assert (stream.written, told) == (b"ls", [1])
-        assert not stream.half_closed
-
-    asyncio.run(main())
+async def test_detach_keys_end_the_reading_and_tell_once() -> None:
+    stream, told = FakeStream(endless=True), []
+    session = Session(
+        Ready(stream), tty=True, stdin=True, keys=b"\x10\x11", on_detach=lambda: told.append(1)
+    )
+    async with asyncio.TaskGroup() as group:
+        group.create_task(_all(session))
+        await session.write(b"ls\x10\x11more")
+    await session.write(b"after")
+    assert (stream.written, told) == (b"ls", [1])
+    assert not stream.half_closed
 
 
-def test_keys_mean_nothing_without_a_terminal() -> None:
-    async def main() -> None:
-        stream = FakeStream()
-        session = Session(Ready(stream), tty=False, stdin=True, keys=b"\x10\x11")
-        await session.write(b"\x10\x11")
-        assert stream.written == b"\x10\x11"
-
-    asyncio.run(main())
+async def test_keys_mean_nothing_without_a_terminal() -> None:
+    stream = FakeStream()
+    session = Session(Ready(stream), tty=False, stdin=True, keys=b"\x10\x11")
+    await session.write(b"\x10\x11")
+    assert stream.written == b"\x10\x11"
 
 
-def test_a_client_waits_for_the_start_and_loses_nothing() -> None:
-    async def main() -> None:
-        later, stream = Later(), FakeStream(b"hello")
-        session = Session(later, tty=False, stdin=True)
-        async with asyncio.TaskGroup() as group:
-            group.create_task(session.write(b"typed early"))
-            await asyncio.sleep(0)
-            later.start(stream)
-            assert await _all(session) == b"hello"
-        assert stream.written == b"typed early"
-
-    asyncio.run(main())
+async def test_a_client_waits_for_the_start_and_loses_nothing() -> None:
+    later, stream = Later(), FakeStream(b"hello")
+    session = Session(later, tty=False, stdin=True)
+    async with asyncio.TaskGroup() as group:
+        group.create_task(session.write(b"typed early"))
+        await asyncio.sleep(0)
+        later.start(stream)
+        assert await _all(session) == b"hello"
+    assert stream.written == b"typed early"
 
 
-def test_without_a_start_there_is_nothing_to_read() -> None:
-    async def main() -> None:
-        later = Later()
-        later.start(None)
-        assert await Session(later, tty=False, stdin=False).read() == b""
-
-    asyncio.run(main())
+async def test_without_a_start_there_is_nothing_to_read() -> None:
+    later = Later()
+    later.start(None)
+    assert await Session(later, tty=False, stdin=False).read() == b""
 
 
-def test_stored_logs_come_first() -> None:
+async def test_stored_logs_come_first() -> None:
     async def replay():
         yield b"old"
         yield b"er"
 
-    async def main() -> None:
-        session = Session(Ready(FakeStream(b"new")), tty=False, stdin=False, replay=replay())
-        assert await _all(session) == b"oldernew"
-
-    asyncio.run(main())
+    session = Session(Ready(FakeStream(b"new")), tty=False, stdin=False, replay=replay())
+    assert await _all(session) == b"oldernew"
 
 
 def test_a_terminals_output_can_be_framed() -> None:

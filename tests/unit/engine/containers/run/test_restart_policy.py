@@ -33,13 +33,10 @@ def test_a_users_stop_and_a_users_restart_are_respected():
     assert restarts.decide(one, exit_code=0, now_ns=1).restart
 
 
-def test_a_pause_can_be_called_off():
-    async def main():
-        restarts, one = Restarts(), box("always")
-        waiting = asyncio.ensure_future(restarts.pause(one.id, 60))
-        await asyncio.sleep(0)
-        restarts.call_off(one.id)
-        assert await waiting is False
-        assert await restarts.pause(one.id, 0.01) is True
-
-    asyncio.run(main())
+async def test_a_pause_can_be_called_off():
+    restarts, one = Restarts(), box("always")
+    waiting = asyncio.ensure_future(restarts.pause(one.id, 60))
+    await asyncio.sleep(0)
+    restarts.call_off(one.id)
+    assert await waiting is False
+    assert await restarts.pause(one.id, 0.01) is True
