@@ -184,7 +184,9 @@ class ScalingView(Wire, frozen=True, kw_only=True):
 
 
 class ServiceView(Wire, frozen=True, kw_only=True):
-    OMITNONE = frozenset({"PreviousSpec", "UpdateStatus", "ServiceStatus", "JobStatus", "Scaling"})
+    OMITNONE = frozenset(
+        {"PreviousSpec", "UpdateStatus", "ServiceStatus", "JobStatus", "Scaling", "Load"}
+    )
     ID: str
     Version: ObjectVersion
     CreatedAt: str
@@ -196,6 +198,7 @@ class ServiceView(Wire, frozen=True, kw_only=True):
     ServiceStatus: ServiceStatusView | None = None
     JobStatus: JobStatusView | None = None
     Scaling: ScalingView | None = None
+    Load: str | None = None  # ours: the measured load of a service that scales automatically
 
 
 class ServiceCreated(Wire, frozen=True, kw_only=True):

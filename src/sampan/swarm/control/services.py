@@ -28,6 +28,7 @@ from sampan.swarm.control.spec_check import check_spec
 from sampan.swarm.control.spec_defaults import fill_defaults
 from sampan.swarm.control.spec_form import normalize_spec
 from sampan.swarm.model import JobStatus, Service, Task, UpdateStatus, generate_id
+from sampan.swarm.orchestrator.autoscaler import describe_loads
 from sampan.swarm.orchestrator.balance import choose_moves
 from sampan.swarm.orchestrator.policies import JOBS, get_mode
 from sampan.swarm.orchestrator.rebalance import find_unsettled, list_targets, plan_move
@@ -74,7 +75,7 @@ class SwarmServices:
             (each for each in tables.all(Service) if _is_selected(each, filters)),
             key=lambda each: each.id,
         )
-        found = [views.view_service(service) for service in chosen]
+        found = [self._view(service) for service in chosen]
         if not status:
             return found
         return [
@@ -83,7 +84,7 @@ class SwarmServices:
         ]
 
     def inspect(self, text: str, *, insert_defaults: bool = False) -> ServiceView:
-        view = views.view_service(find(self.store.tables, Service, text))
+        view = self._view(find(self.store.tables, Service, text))
         return replace(view, Spec=fill_defaults(view.Spec)) if insert_defaults else view
 
     async def create(self, spec: ServiceSpec, *, registry_auth: str = "") -> ServiceCreated:
@@ -162,6 +163,9 @@ class SwarmServices:
     async def remove(self, text: str) -> None:
         """Remove a service; the orchestrators remove its tasks."""
         await remove(self.store, find(self.store.tables, Service, text))
+
+    def _view(self, service: Service) -> ServiceView:
+        return replace(views.view_service(service), Load=describe_loads(service, self.store.tables))
 
     def _apply_spec(
         self, service: Service, version: int, wanted: ServiceSpec, registry_auth: str

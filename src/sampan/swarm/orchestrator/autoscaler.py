@@ -13,13 +13,21 @@ from sampan.swarm.agent.load_meter import PERIOD_NS
 from sampan.swarm.model import Service, Task, TaskStatus
 from sampan.swarm.orchestrator.policies import get_replicas
 from sampan.swarm.orchestrator.rollout import GOING_ON
-from sampan.swarm.orchestrator.scaling import CPU, REQUESTS, Loads, Scaling, decide_replicas
+from sampan.swarm.orchestrator.scaling import (
+    CPU,
+    REQUESTS,
+    Loads,
+    Scaling,
+    decide_replicas,
+    describe_load,
+)
 from sampan.swarm.orchestrator.tasks import is_wanted
 from sampan.swarm.orchestrator.update import STOPPED
 from sampan.swarm.reconciler import Group, Reconciler
 from sampan.swarm.service_labels import find_scaling, set_replicas
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
+from sampan.swarm.store.tables import Tables
 
 
 class Autoscaler(Reconciler[str]):
@@ -57,6 +65,17 @@ class Autoscaler(Reconciler[str]):
         if chosen != count or status != service.scaling:
             spec = set_replicas(service.spec, chosen)
             yield [Update(msgspec.structs.replace(service, spec=spec, scaling=status))]
+
+
+def describe_loads(service: Service, tables: Tables) -> str | None:
+    """Return the service's measured loads beside their aims; None if it doesn't autoscale."""
+    if (scaling := find_scaling(service.spec)) is None:
+        return None
+    wanted = filter(is_wanted, tables.tasks_of(service.id))
+    running = [task.status for task in wanted if task.status.state == TaskState.RUNNING]
+    if not (loads := _collect_loads(scaling, running)):
+        return "not yet measured for all tasks"
+    return "; ".join(describe_load(scaling, unit, loads[unit]) for unit in scaling.aims)
 
 
 def _get_loads(task: Task) -> tuple[int | None, int | None]:

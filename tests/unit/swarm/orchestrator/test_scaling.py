@@ -7,7 +7,7 @@ import pytest
 
 from sampan.lib.clock import NANOS
 from sampan.swarm.model import ScalingStatus, Service
-from sampan.swarm.orchestrator.autoscaler import Autoscaler
+from sampan.swarm.orchestrator.autoscaler import Autoscaler, describe_loads
 from sampan.swarm.orchestrator.policies import get_replicas
 from sampan.swarm.orchestrator.scaling import (
     CPU,
@@ -101,6 +101,8 @@ async def test_it_follows_the_load_and_survives_its_leader(swarm):
     await load(swarm, service_id, 100)
     await swarm.until_running(service_id, 4)
     await load(swarm, service_id, 10)
+    shown = describe_loads(swarm.service(service_id), swarm.tables)
+    assert shown == "10% of a processor for each task, 50 aimed at"
     await swarm.pass_s(200)
     await swarm.new_leader()
     await swarm.pass_s(90)
@@ -123,6 +125,7 @@ def test_updates_say_that_the_number_stays(manager_with_service):
     answer = manager.do(manager.control.services.update("web", version, wanted))
     assert answer.Warnings == ["service web scales by itself: its number of replicas stays 2"]
     assert get_replicas(manager.store.tables.all(Service)[0].spec) == 2
+    assert manager.control.services.inspect("web").Load == "not yet measured for all tasks"
 
 
 @pytest.fixture

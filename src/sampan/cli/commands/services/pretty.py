@@ -37,6 +37,7 @@ def pretty(client: Client, service: Document) -> str:
         text
         + _mode(spec["Mode"])
         + _scaling(service.get("Scaling") or {})
+        + (f" Load:\t{service['Load']}\n" if "Load" in service else "")
         + _runs(service.get("JobStatus") or {})
         + _update_status(service.get("UpdateStatus") or {})
         + _placement(task.get("Placement") or {})

@@ -172,6 +172,8 @@ def of_services(context: Context, flags: Flags, names: list[str]) -> int:
 def _tell_scaling(context: Context, services: list[dict[str, Any]]) -> None:
     """Beside the table, which programs read."""
     for service in services:
+        if load := service.get("Load"):
+            context.err(f"{service['Spec']['Name']} load: {load}\n")
         if scaling := service.get("Scaling"):
             from sampan.cli.commands.services.pretty import scaled
 
