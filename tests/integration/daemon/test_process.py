@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from integration.harness import PATIENCE
 from integration.reliability.outcome import eventually
 from programs import program
 
@@ -36,7 +37,7 @@ class Process:
             self.child = subprocess.Popen(self.argv, stdout=out, stderr=out)
 
     def ready(self):
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + 60 * PATIENCE
         while b"daemon ready" not in self.log.read_bytes():
             assert self.child.poll() is None, self.log.read_text()
             assert time.monotonic() < deadline, self.log.read_text()
@@ -65,7 +66,7 @@ class Process:
     def end(self, number=signal.SIGTERM):
         if self.child.poll() is None:
             self.child.send_signal(number)
-        return self.child.wait(60)
+        return self.child.wait(60 * PATIENCE)
 
 
 @pytest.fixture
@@ -129,7 +130,7 @@ def test_second_daemon_on_a_data_root_or_an_exec_root_is_refused(start, tmp_path
     others = ("--data-root", tmp_path / "data2", "--exec-root", tmp_path / "exec-d")
     for flags, root in (((), "data"), (others, "exec-d")):
         second = start(*flags, name="other")
-        assert second.child.wait(60) == 1
+        assert second.child.wait(60 * PATIENCE) == 1
         said = f"{tmp_path / root} is in use by another daemon (pid {first.child.pid})"
         assert said in second.log.read_text()
     assert first.docker("version")[0] == 0
@@ -167,7 +168,7 @@ def test_plain_tcp_for_the_network_is_refused_unless_asked_for(start):
         probe.bind(("127.0.0.1", 0))
         address = f"tcp://127.1:{probe.getsockname()[1]}"  # loopback, but it counts as a name
     refused = start("-H", address)
-    assert refused.child.wait(60) == 1
+    assert refused.child.wait(60 * PATIENCE) == 1
     assert f"refusing to listen on {address} without TLS" in refused.log.read_text()
     allowed = start("-H", address, "--tls=false").ready()
     (warning,) = (text for text in allowed.info()["Warnings"] if "API" in text)
@@ -226,7 +227,7 @@ def test_sockets_of_systemd_are_served_and_left_in_place(tmp_path):
             assert client.recv(4096).startswith(b"HTTP/1.1 200 OK")
     finally:
         child.terminate()
-        assert child.wait(60) == 0
+        assert child.wait(60 * PATIENCE) == 0
     assert path.exists()
 
 

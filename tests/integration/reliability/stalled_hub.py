@@ -13,7 +13,15 @@ from pathlib import Path
 from integration.hub.hubs import Hub, running_hub
 from integration.reliability.hub_load import MANIFEST, digest_of
 from integration.reliability.outcome import Outcome
-from integration.reliability.stalls import Bench, SilentServer, Stall, clients, half_upload, request
+from integration.reliability.stalls import (
+    PATIENCE_S,
+    Bench,
+    SilentServer,
+    Stall,
+    clients,
+    half_upload,
+    request,
+)
 
 PASSWORD = "a-long-password-7"
 REPOSITORY = "/v2/alice/app"
@@ -26,7 +34,7 @@ class _User:
 
     def __init__(self, hub: Hub) -> None:
         self.hub = hub
-        hub.sampan("user", "add", "--password-stdin", "alice", stdin=PASSWORD)
+        hub.sampan("user", "add", "--password-stdin", "alice", stdin=PASSWORD, timeout_s=PATIENCE_S)
         self._session = ""
         login = self.call("POST", "/v2/users/login", {"username": "alice", "password": PASSWORD})
         self._session = "Bearer " + json.loads(login.body)["token"]

@@ -309,7 +309,7 @@ def test_numbers_are_octal_digits_and_nothing_else(field):
 
 @pytest.mark.parametrize("data", [b"1" * (8 << 20), b"65536\n" + b"7\n" * (4 << 20), b"9" * 600])
 def test_sparse_maps_without_an_end_are_refused_at_once(data):
-    start = time.perf_counter()
+    start = time.process_time()
     records = [
         record(b"GNU.sparse.major", b"1"),
         record(b"GNU.sparse.minor", b"0"),
@@ -318,7 +318,7 @@ def test_sparse_maps_without_an_end_are_refused_at_once(data):
     head = made_pax(b"".join(records)) + header(Entry(name="s", size_bytes=len(data)))
     with pytest.raises(CorruptTar):
         entries(head + data + bytes(1024))
-    assert time.perf_counter() - start < 2
+    assert time.process_time() - start < 2
 
 
 @pytest.mark.parametrize("block", [bytes(512), b"\xff" * 512, bytes(range(256)) * 2])
