@@ -8,7 +8,6 @@ import pytest
 from sampan.client.buildkit.session import Offer, SessionServices
 from sampan.engine.builds.buildkit.lending import SessionAgents, SessionSecrets
 from sampan.engine.builds.buildkit.uploads import take_upload
-from sampan.lib.workers import Workers
 from unit.rpc.test_connection import played
 
 
@@ -77,9 +76,8 @@ def test_an_agent_speaks_through_both_sockets(tmp_path):
 
 def test_an_upload(tmp_path):
     async def scenario(caller):
-        workers = Workers()
         url = "http://buildkit-session/abc"
-        await take_upload(await caller(), url, tmp_path / "got", workers)
+        await take_upload(await caller(), url, tmp_path / "got")
 
     lent(Offer(uploads={"abc": lambda: [b"x" * 3_000_000, b"end"]}), scenario)
     assert (tmp_path / "got").read_bytes() == b"x" * 3_000_000 + b"end"

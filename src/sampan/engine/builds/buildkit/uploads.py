@@ -97,7 +97,7 @@ class SessionUploads:
             return self._taken[url]
 
 
-async def take_upload(caller: Caller, url: str, path: Path, _workers: object = None) -> None:
+async def take_upload(caller: Caller, url: str, path: Path) -> None:
     """Write the upload to `path`. Raises Unsupported, CallFailed, SessionLost."""
     if not caller.supports(UPLOAD):
         raise Unsupported("the client's session has no upload")
