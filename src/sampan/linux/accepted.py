@@ -4,9 +4,7 @@ from pathlib import Path
 
 
 def count_accepted(pid: int) -> int:
-    """Return how many TCP connections the process's network namespace has accepted; 0 if the
-    process has ended.
-    """
+    """Count the TCP connections accepted in the process's network namespace; 0 if it has ended."""
     try:
         text = Path(f"/proc/{pid}/net/snmp").read_text()
     except OSError:

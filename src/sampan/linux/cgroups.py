@@ -84,9 +84,7 @@ class DeviceLimit:
 
 @dataclass(frozen=True, slots=True)
 class CgroupLayout:
-    """The mounted hierarchies: `controllers` has version 1's by controller, `unified` is version
-    2's.
-    """
+    """The mounted hierarchies: version 1's in `controllers`, version 2's in `unified`."""
 
     version: Version
     controllers: dict[str, Path]
@@ -140,9 +138,7 @@ class CgroupLayout:
         return [base / group.lstrip("/") for base in sorted(bases)]
 
     def tracking_folders(self, group: str) -> list[Path]:
-        """Return the group's folders in the hierarchies by which systemd knows a service's
-        processes.
-        """
+        """Return the group's folders in the hierarchies by which systemd tracks processes."""
         bases = (self.controllers.get("systemd"), self.unified)
         return [base / group.lstrip("/") for base in bases if base is not None]
 
@@ -205,9 +201,7 @@ class CgroupLayout:
         return "io.max", f"{device} {limit.kind}={limit.value or 'max'}"
 
     def _is_swap_growing(self, group: str, limits: Limits) -> bool:
-        """Return whether the limit of memory plus swap grows; then it must be written before
-        memory's.
-        """
+        """Return whether the limit of memory plus swap grows, and so must be written first."""
         swap = self._find_setting(group, "memory.memsw.limit_in_bytes")
         if limits.memory_swap_bytes is None or swap is None:
             return False

@@ -32,9 +32,7 @@ def share_one_heap() -> None:
 
 
 class Heap:
-    """The process's heap. `trim` is malloc_trim, if there is one; `spent_s` gives the processor
-    time used.
-    """
+    """The process's heap. `trim` is malloc_trim, if any; `spent_s` gives processor time."""
 
     def __init__(
         self,
@@ -48,9 +46,7 @@ class Heap:
         self._last_s = 0.0
 
     async def tidy(self) -> None:
-        """Return free pages to the kernel in a worker thread, if the process has worked since the
-        last time.
-        """
+        """Return free pages to the kernel, if the process has worked since the last time."""
         if self._trim is not None and self._spent_s() - self._last_s >= WORK_S:
             await self._workers.run(self._trim)
             self._last_s = self._spent_s()

@@ -20,9 +20,7 @@ _READ_BYTES = 1 << 16
 
 
 class FolderWatch:
-    """A context manager that wakes when a file in the folder is written, made, renamed or
-    removed.
-    """
+    """A context manager that wakes when a file in the folder changes, comes or goes."""
 
     def __init__(self, folder: Path) -> None:
         """Start watching. Raises OSError (EMFILE: the user has too many inotify instances)."""

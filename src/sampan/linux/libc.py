@@ -142,9 +142,7 @@ def setns(descriptor: int, kind: int) -> None:
 
 
 def setfsuid(uid: int) -> int:
-    """Set the owner of the calling thread's new files, and return the former one. Fails
-    silently.
-    """
+    """Set the owner of the thread's new files and return the former one. Fails silently."""
     return int(_libc.setfsuid(ctypes.c_uint32(uid)))
 
 
@@ -206,9 +204,7 @@ def mount_setattr(
     propagation: int = 0,
     userns: int = 0,
 ) -> None:
-    """Change a mount's attributes. `userns` is a user namespace's descriptor, for
-    MOUNT_ATTR_IDMAP.
-    """
+    """Change a mount's attributes; MOUNT_ATTR_IDMAP needs the descriptor `userns`."""
     attributes = struct.pack("=QQQQ", set_, clear, propagation, userns)
     name = os.fsencode(path)
     _syscall("mount_setattr", path, _NR_MOUNT_SETATTR, dirfd, name, flags, attributes, 32)

@@ -169,9 +169,7 @@ def bind(
 
 
 def _bind(source: str, target: Path, parsed: ParsedOptions) -> None:
-    """Bind-mount `source`, setting the attributes before attaching it, so that it's never seen
-    writable.
-    """
+    """Bind-mount `source`; its attributes are set first, so that it's never seen writable."""
     recursive = libc.AT_RECURSIVE if parsed.flags & libc.MS_REC else 0
     tree = libc.open_tree(
         libc.AT_FDCWD, source, libc.OPEN_TREE_CLONE | libc.OPEN_TREE_CLOEXEC | recursive
@@ -199,9 +197,7 @@ def locked_options(source: str) -> tuple[str, ...]:
 
 
 def _convert_flags(flags: int) -> int:
-    """Return the mount(2) flags that belong to a mount point as MOUNT_ATTR bits (the same
-    numbers).
-    """
+    """Return the per-mount flags of mount(2) as MOUNT_ATTR bits, which have the same values."""
     own = libc.MS_RDONLY | libc.MS_NOSUID | libc.MS_NODEV | libc.MS_NOEXEC
     return flags & own
 
@@ -250,9 +246,7 @@ def _mount_overlay_stepwise(mount: Mount, parsed: ParsedOptions, target: Path) -
 
 
 def _mount_overlay_relative(mount: Mount, parsed: ParsedOptions, target: Path) -> None:
-    """Mount an overlay with paths relative to the lowers' folder, for kernels without
-    `lowerdir+`.
-    """
+    """Mount an overlay by relative paths, for kernels without `lowerdir+`."""
     folder = os.path.commonpath(mount.lowers)
     data = _format_overlay_data(
         (os.path.relpath(lower, folder) for lower in mount.lowers), parsed.data

@@ -54,9 +54,7 @@ def enter_netns(netns: int) -> Iterator[None]:
 
 @contextmanager
 def enter_new_netns() -> Iterator[None]:
-    """Run the block in a new, empty network namespace, which lives as long as sockets opened
-    there.
-    """
+    """Run the block in a new network namespace, which lives as long as its sockets."""
     with _return_home():
         libc.unshare(libc.CLONE_NEWNET)
         yield

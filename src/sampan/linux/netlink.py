@@ -150,9 +150,7 @@ class Netlink:
         return [route for route in parsed if route]
 
     def claimed(self, version: int = 4) -> list[rtroutes.Net]:
-        """Return the destinations in all routing tables, except for default routes and their
-        halves.
-        """
+        """Return the destinations in all routing tables but default routes and their halves."""
         bodies = self.ask(rtroutes.get_routes(version))
         parsed = (rtroutes.parse_route(body, claims=True) for body in bodies)
         return [way.destination for way in parsed if way and way.destination.prefixlen > 1]

@@ -159,9 +159,7 @@ def add_chain(chain: Chain) -> NftMessage:
 def add_base_chain(
     chain: Chain, hook: int, *, kind: str = "filter", priority: int = 0, policy: int | None = None
 ) -> NftMessage:
-    """Return the message that adds a chain at a hook; of an existing chain only a given policy
-    changes.
-    """
+    """Return the message that adds a chain at a hook, or sets an existing one's policy."""
     body = _pack_names(chain, 3)
     body += nest(4, nf.be32(1, hook), attr(2, struct.pack(">i", priority))) + pack_text(7, kind)
     if policy is not None:
@@ -184,9 +182,7 @@ def delete_rule(chain: Chain, handle: int) -> NftMessage:
 
 
 def accept_interface(chain: Chain, key: str, name: str) -> NftMessage:
-    """Return the message for a rule that accepts packets from ("iifname") or to ("oifname") an
-    interface.
-    """
+    """Return the message for a rule that accepts packets by "iifname" or "oifname"."""
     match = (
         nf.load_meta(_INTERFACES[key]),
         nf.compare_register(name.encode().ljust(_NAME_BYTES, b"\0")),

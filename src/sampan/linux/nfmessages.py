@@ -198,9 +198,7 @@ def read_expressions(data: bytes) -> list[tuple[str, dict[int, bytes]]]:
 def make_rule(
     family: int, table: str, chain: str, *parts: bytes, before: int = 0, more: bytes = b""
 ) -> NftMessage:
-    """Return the message that adds a rule at the chain's end, or before the rule with the handle
-    `before`.
-    """
+    """Return the message that appends a rule, or inserts it before the handle `before`."""
     where = attr(6, struct.pack(">Q", before)) if before else b""
     body = pack_text(1, table) + pack_text(2, chain) + nest(4, *parts) + where + more
     return NftMessage(NEW_RULE, family, body, CREATE | (0 if before else APPEND))

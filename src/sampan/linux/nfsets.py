@@ -14,9 +14,7 @@ from sampan.linux.rtmessages import CREATE, attr, nest, pack_text
 
 
 class AddressType(NamedTuple):
-    """The key type of one IP version: the family of its tables, nft(8)'s number for it, and its
-    size.
-    """
+    """The key type of one IP version: its tables' family, nft(8)'s number, and its size."""
 
     family: int
     type: int
@@ -37,17 +35,13 @@ _AT_ONCE = 500  # elements; an attribute has 64 KiB at most
 
 
 def add_addresses(kind: AddressType, table: str, name: str, number: int) -> NftMessage:
-    """Return the message that adds a set of addresses; `number` identifies it in the
-    transaction.
-    """
+    """Return the message that adds a set of addresses, with the transaction's id `number`."""
     notes = _pack_orders(_NETWORK_ORDER)
     return _make_set(kind, _pack_names(table, name), number, (kind.type, kind.size_bytes), notes)
 
 
 def add_verdicts(kind: AddressType, table: str, name: str, number: int) -> NftMessage:
-    """Return the message that adds a map from addresses to verdicts; `number` identifies it in the
-    transaction.
-    """
+    """Return the message that adds a verdict map, with the transaction's id `number`."""
     key, data = (kind.type, kind.size_bytes), (_VERDICT, _BYTES)
     notes = _pack_orders(_NETWORK_ORDER, 0)
     return _make_set(kind, _pack_names(table, name), number, key, notes, flags=_MAP, data=data)
@@ -56,9 +50,7 @@ def add_verdicts(kind: AddressType, table: str, name: str, number: int) -> NftMe
 def add_element(
     kind: AddressType, table: str, name: str, address: bytes, goto: str = ""
 ) -> NftMessage:
-    """Return the message that adds an address to a set, or to a verdict map with the chain
-    `goto`.
-    """
+    """Return the message that adds an address to a set, or to a map with the chain `goto`."""
     verdict = nest(2, nf.be32(1, _GOTO & 0xFFFFFFFF), pack_text(2, goto)) if goto else b""
     body = _pack_elements(table, name, [(address, verdict)])
     return NftMessage(nf.NEW_ELEMENTS, kind.family, body, CREATE)
@@ -71,9 +63,7 @@ def delete_element(kind: AddressType, table: str, name: str, address: bytes) -> 
 
 
 def look_up(name: str, *, verdict: bool = False) -> bytes:
-    """Return the expression that matches if register 1 is in the set, or applies a map's
-    `verdict`.
-    """
+    """Return the expression that looks up register 1 in a set, or in a map of verdicts."""
     more = [nf.be32(3, _VERDICT_REGISTER)] if verdict else []
     return nf.make_expression("lookup", pack_text(1, name), nf.be32(2, 1), *more)
 

@@ -42,9 +42,7 @@ _SET_ID = 10
 
 
 class NftTwin:
-    """A private namespace that compiles nftables commands. Close it, or use it as a context
-    manager.
-    """
+    """A private namespace that compiles nftables commands; it must be closed."""
 
     def __init__(self) -> None:
         with namespaces.enter_new_netns():
@@ -62,9 +60,7 @@ class NftTwin:
         self._notices.close()
 
     def run(self, commands: str) -> None:
-        """Apply the commands to the thread's network namespace as one transaction. Raises
-        RulesetRefused.
-        """
+        """Apply the commands to the real namespace, all or none. Raises RulesetRefused."""
         changes = self.translate(commands)
         try:
             nf.commit(changes)
@@ -72,18 +68,14 @@ class NftTwin:
             raise RulesetRefused(str(error.strerror), commands) from error
 
     def translate(self, commands: str) -> list[NftMessage]:
-        """Apply the commands to the twin alone, and return them as messages. Raises
-        RulesetRefused.
-        """
+        """Apply the commands to the twin alone; return the messages. Raises RulesetRefused."""
         self._nft.run(commands)
         return [
             change for kind, body in self._read_notices() for change in _make_requests(kind, body)
         ]
 
     def _read_notices(self) -> Iterator[tuple[int, bytes]]:
-        """Yield type and body of the twin's notices, which the kernel queued before the commands
-        returned.
-        """
+        """Yield type and body of the notices that the last commands caused in the twin."""
         while True:
             try:
                 data = self._notices.recv(1 << 20)

@@ -31,9 +31,7 @@ _FIRST_PID_NAMESPACE = 0xEFFFFFFC  # PROC_PID_INIT_INO of <linux/proc_ns.h>
 
 @dataclass(frozen=True, slots=True)
 class RulesetChange:
-    """The `tables` that other programs touched; `structure` has those whose chains or rules
-    changed.
-    """
+    """The `tables` that others touched; in those of `structure`, chains or rules changed."""
 
     tables: frozenset[str] = frozenset()
     structure: frozenset[str] = frozenset()
@@ -92,9 +90,7 @@ class RulesetWatch:
                     structure.add(table)
 
     def _parse_foreign(self, data: bytes) -> Iterator[tuple[int, str]]:
-        """Yield type and table of each foreign change; only a transaction's last notice names its
-        author.
-        """
+        """Yield type and table of each change that another thread or program committed."""
         for kind, body in _split_notices(data):
             found = dict(attributes(body, _NFGENMSG_BYTES))
             if kind != _NEWGEN:

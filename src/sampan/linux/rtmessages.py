@@ -182,9 +182,7 @@ def set_master(index: int, master: int) -> Request:
 
 
 def bridge_port(name: str, *, hairpin: bool, isolated: bool = False) -> Request:
-    """Return the request that sets a bridge port's options; an isolated port talks to the bridge
-    only.
-    """
+    """Return the request that sets a port's options; an isolated one reaches only the bridge."""
     options = attr(_BRPORT_MODE, bytes([hairpin]))
     if isolated:
         options += attr(_BRPORT_ISOLATED, b"\1")
@@ -257,9 +255,7 @@ def create_vxlan_link(name: str, mtu: int, bridge: int, netns: int | None, *data
 
 
 def delete_link(index: int) -> Request:
-    """Return the request that deletes a link. The kernel takes tens of milliseconds to answer
-    it.
-    """
+    """Return the request that deletes a link, which takes the kernel tens of milliseconds."""
     return Request(_DELLINK, ACK, _pack_link(index=index))
 
 

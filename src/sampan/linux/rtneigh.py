@@ -40,9 +40,7 @@ _NDMSG = struct.Struct("=BxHiHBB")
 
 @dataclass(frozen=True, slots=True)
 class Vxlan:
-    """A VXLAN device. `local` is its tunnel end, `bridge` the index of the bridge that it is a port
-    of.
-    """
+    """A VXLAN device with the tunnel end `local`, in the bridge with the index `bridge`."""
 
     name: str
     vni: int

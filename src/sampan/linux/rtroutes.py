@@ -107,9 +107,7 @@ def replace_default_route(gateway: Address, index: int, table: int = 0) -> Reque
 
 
 def add_mark_rule(mark: int, table: int) -> Request:
-    """Return the request that routes IPv4 packets with `mark` by `table`. It fails with EEXIST if
-    repeated.
-    """
+    """Return the request that routes IPv4 packets with `mark` by `table` (EEXIST if repeated)."""
     body = _RTMSG.pack(socket.AF_INET, 0, 0, 0, 0, 0, 0, _TO_TABLE, 0)
     body += u32(_FRA_PRIORITY, _BEFORE_MAIN) + u32(_FRA_TABLE, table)
     body += u32(_FRA_FWMARK, mark) + u32(_FRA_FWMASK, 0xFFFFFFFF)
@@ -128,9 +126,7 @@ def add_route(destination: Net, index: int, gateway: Address | None = None) -> R
 
 
 def get_addresses(index: int = 0, *, version: int = 0) -> Request:
-    """Return the request that dumps addresses; `index` filters only on a socket with strict
-    checking.
-    """
+    """Return the request that dumps addresses; `index` needs a socket with strict checking."""
     family = _choose_family(version) if version else socket.AF_UNSPEC
     return Request(_GETADDR, DUMP, _IFADDR.pack(family, 0, 0, 0, index))
 

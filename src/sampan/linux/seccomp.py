@@ -118,9 +118,7 @@ def compile_filter(profile: dict[str, Any]) -> bytes:
 
 
 def _refuse_newer(library: ctypes.CDLL, architectures: list[int], names: set[bytes]) -> bytes:
-    """Return instructions that answer ENOSYS to system calls with higher numbers than those of
-    `names`.
-    """
+    """Return instructions that answer ENOSYS to system calls numbered above all of `names`."""
     program = b""
     for architecture in architectures:
         end = _OTHER_NUMBERS.get(architecture, 0x7FFFFFFF)

@@ -15,9 +15,7 @@ def _open(path: str, flags: int) -> int:
 
 
 def read_sysctl(path: str) -> str:
-    """Return the value at a path such as "net/ipv4/ip_forward" (dots may be part of interface
-    names).
-    """
+    """Return the value at a path with slashes, such as "net/ipv4/ip_forward"."""
     held = _open(path, os.O_RDONLY)
     try:
         return os.read(held, _MOST_BYTES).decode().strip()

@@ -51,9 +51,7 @@ def established(*, local_port: int = 0, remote_port: int = 0) -> list[Connection
 
 
 def abort(connection: Connection) -> None:
-    """Reset a connection, unless it has ended. Raises NetlinkError, with EOPNOTSUPP if the kernel
-    can't.
-    """
+    """Reset a connection if it still exists. Raises NetlinkError (EOPNOTSUPP: old kernel)."""
     wanted = _REQUEST.pack(connection.family, socket.IPPROTO_TCP, 0, _ANY_STATE)
     with Netlink(_NETLINK_SOCK_DIAG) as netlink:
         try:

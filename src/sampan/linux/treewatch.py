@@ -87,9 +87,7 @@ class TreeWatch:
         self._folders[number] = folder
 
     def read(self, timeout_s: float | None) -> set[Path]:
-        """Wait up to `timeout_s` for a change, and return the paths that changed since the last
-        call.
-        """
+        """Wait up to `timeout_s` for a change; return the paths changed since the last call."""
         ready, _, _ = select.select([self._fd], [], [], timeout_s)
         found: set[Path] = set()
         if not ready:

@@ -90,9 +90,7 @@ def _check(message: bytes, wanted: bytes) -> None:
 
 
 class UserNamespace:
-    """The containers' user namespace. OCI runtimes find it at `path` while the daemon runs.
-    Thread-safe.
-    """
+    """The containers' user namespace, which OCI runtimes find at `path`. Thread-safe."""
 
     def __init__(self, ids: IdMap) -> None:
         self.ids = ids
@@ -114,9 +112,7 @@ class UserNamespace:
         os.close(self._descriptor)
 
     def make_netns(self) -> int:
-        """Create a network namespace that this one owns, and return its descriptor. Raises
-        Unavailable.
-        """
+        """Return the descriptor of a new network namespace inside this. Raises Unavailable."""
         with self._lock:
             try:
                 return self._maker.make_netns()

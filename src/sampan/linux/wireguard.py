@@ -40,9 +40,7 @@ _ALLOWED_FAMILY, _ALLOWED_ADDRESS, _ALLOWED_LENGTH = 1, 2, 3
 
 @dataclass(frozen=True, slots=True)
 class WireGuardPeer:
-    """A WireGuard peer. It is reached at `address` and `port`, and has the same address inside the
-    tunnel.
-    """
+    """A peer that is reached at `address` and `port`, and has that address in the tunnel."""
 
     key: bytes
     address: str

@@ -24,9 +24,7 @@ _ALIGNED = 8  # XT_ALIGN
 
 @dataclass(frozen=True, slots=True)
 class NatRule:
-    """A NAT rule for packets to (`DNAT`) or from (`SNAT`) an address and port; "" keeps the
-    address.
-    """
+    """A DNAT or SNAT rule for one address and port; an empty `new_address` keeps the address."""
 
     chain: str
     target: str  # "DNAT" or "SNAT"
@@ -72,9 +70,7 @@ def _pack_ports(rule: NatRule, *, destination: bool) -> bytes:
 
 
 def _pack_range(rule: NatRule) -> bytes:
-    """Pack the new address and port: nf_nat_range2 for DNAT, nf_nat_ipv4_multi_range_compat for
-    SNAT.
-    """
+    """Pack the new address and port into the struct that DNAT or SNAT takes."""
     flags = _MAP_PORT | (_MAP_ADDRESS if rule.new_address else 0)
     address = socket.inet_aton(rule.new_address or "0.0.0.0")
     ports = struct.pack(">HH", rule.new_port, rule.new_port)

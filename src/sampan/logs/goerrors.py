@@ -15,9 +15,7 @@ def read_flag(text: str, prefix: str = "") -> bool:
 
 
 def read_duration_s(text: str, prefix: str = "") -> float:
-    """Parse a duration such as `1m30s`; empty is 0. Raises InvalidArgument that begins with
-    `prefix`.
-    """
+    """Parse a duration like `1m30s`; empty is 0. Raises InvalidArgument after `prefix`."""
     if not text:
         return 0.0
     try:

@@ -52,9 +52,7 @@ class Handover:
             os.close(self._lock)
 
     def open_following(self, last: Segment) -> list[Segment]:
-        """Open and return the files that follow `last`, oldest first; none while `last` is
-        current.
-        """
+        """Open and return the files after `last`, oldest first; none while it is current."""
         if last.is_file(self._path):
             return []
         # what was rotated between `last` and the file that is current now has been linked by now

@@ -86,9 +86,7 @@ def _format_seconds(time_ns: int) -> str:
 
 
 class Journal:
-    """A reader of the systemd journal. `program` is journalctl, with options that choose a
-    journal.
-    """
+    """A reader of the systemd journal. `program` is journalctl, perhaps with options."""
 
     def __init__(self, program: Sequence[str] = ("journalctl",)) -> None:
         self._program = tuple(program)
@@ -147,9 +145,7 @@ class Journal:
         options: Sequence[str],
         stop: "asyncio.Future[Any] | None" = None,
     ) -> AsyncIterator[tuple[list[Record], str]]:
-        """Run journalctl and yield batches with their last cursor, until it ends or `stop` is
-        done.
-        """
+        """Yield journalctl's batches with their last cursor, until it ends or `stop` is done."""
         process = await asyncio.create_subprocess_exec(
             *(*self._program, "--quiet", "--no-pager", "--all", "--output=json"),
             *(*options, f"{_ID_FIELD}={container_id}"),

@@ -91,9 +91,7 @@ class SandboxController:
         self._sandboxes: dict[str, Sandbox] = {}
 
     def view(self, container_id: str) -> View:
-        """Return the networks and names that the container's resolver sees. May be called from any
-        thread.
-        """
+        """Return the networks and names that the container's resolver sees. Thread-safe."""
         found = self._sandboxes.get(container_id)
         return found.view if found else View()
 
@@ -230,9 +228,7 @@ class SandboxController:
         self._refresh_view(found)
 
     def _enter(self, container_id: str, found: Sandbox, endpoint: Endpoint) -> None:
-        """Record an attached endpoint, register its names, and lead published ports to it if they
-        had no target.
-        """
+        """Record an attached endpoint, register its names, and give ports a target if needed."""
         found.endpoints[endpoint.network_id] = endpoint
         if endpoint.dns_names:
             self._names.add(endpoint)
@@ -243,17 +239,13 @@ class SandboxController:
             self._publisher.redirect(container_id, target)
 
     def announce_leave(self, container_id: str, network_id: str) -> None:
-        """Note on disk that the endpoint is leaving, so that the next daemon finishes that if we
-        die.
-        """
+        """Note on disk that the endpoint is leaving, for the next daemon to finish."""
         found = self._sandboxes.get(container_id)
         if found is not None and network_id in found.endpoints:
             self._unsettled.note(container_id, found.endpoints[network_id])
 
     def settle(self, container_id: str) -> None:
-        """Remove the note of a joining or leaving endpoint, once the container's record is up to
-        date.
-        """
+        """Remove the note of a changing endpoint, once the container's record is current."""
         self._unsettled.settle(container_id)
 
     def leave(self, container_id: str, network_id: str) -> Endpoint:
@@ -271,9 +263,7 @@ class SandboxController:
         return endpoint
 
     def _take_out(self, container_id: str, found: Sandbox, endpoint: Endpoint) -> None:
-        """Remove an endpoint from a living sandbox, and move its ports and default routes to the
-        others.
-        """
+        """Remove an endpoint from its sandbox; move its ports and routes to the others."""
         before = endpoints.list_default_routes(found.endpoints.values())
         self._forget(found, endpoint)
         led = set(self._publisher.target(container_id)) - {""}
@@ -283,9 +273,7 @@ class SandboxController:
         self._attachments.repair_routes(found.path, before, found.endpoints.values())
 
     def _choose_ports_target(self, found: Sandbox) -> PortTarget:
-        """Return the container's addresses for published ports: those on bridges with its default
-        routes.
-        """
+        """Return the container's addresses on the bridges that have its default routes."""
         ways = endpoints.choose_gateways(found.endpoints.values())
         four, six = (way if way and way.host_interface else None for way in map(ways.get, (4, 6)))
         return PortTarget(four.ipv4 if four else "", six.ipv6 if six else "")
@@ -302,9 +290,7 @@ class SandboxController:
         found.view = View(networks, links, outward, self._list_host_names(found))
 
     def _list_host_names(self, found: Sandbox) -> dict[str, tuple[str, ...]]:
-        """Return the host's addresses in the container's first bridge network, under each name of
-        the host.
-        """
+        """Return the host's names with its addresses in the container's first bridge."""
         for endpoint in found.endpoints.values():
             network = self._table.get(endpoint.network_id)
             if network.driver == BRIDGE:
@@ -374,9 +360,7 @@ class SandboxController:
         self._publisher.restore(container_id, self._choose_ports_target(found), ports)
 
     def _undo_unsettled(self, container_id: str, found: Sandbox) -> Endpoint | None:
-        """Remove and return an endpoint that a killed daemon noted but the container's record
-        lacks.
-        """
+        """Remove and return an endpoint that a killed daemon noted but never recorded."""
         endpoint = self._unsettled.find(container_id)
         present = list(found.endpoints.values())
         if endpoint is None or any(

@@ -36,9 +36,7 @@ def rename(endpoint: Endpoint, container_name: str) -> Endpoint:
 
 
 def check_request(network: Network, request: EndpointRequest) -> None:
-    """Raise InvalidArgument, in Docker's words, for addresses or options that the network can't
-    give.
-    """
+    """Raise InvalidArgument for addresses or options that the network can't give."""
     if network.config_only:
         raise Denied("cannot create endpoint on configuration-only network")
     reasons = []

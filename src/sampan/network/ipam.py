@@ -151,9 +151,7 @@ def _measure_span(subnet: Net) -> tuple[int, int, int]:
 
 
 def _find_first_gap(whole: Net, length: int, taken: Sequence[tuple[int, int]]) -> Net | None:
-    """Return the first subnet of `whole` with this prefix length that overlaps none of the sorted
-    ranges `taken`.
-    """
+    """Return the first subnet of this length in `whole` outside the sorted ranges `taken`."""
     size = 1 << (whole.max_prefixlen - length)
     _, start, end = _measure_span(whole)
     for first, last in taken:

@@ -118,9 +118,7 @@ class NetworkSettings:
 
 
 def parse_address(text: str) -> IPv4Address | IPv6Address:
-    """Parse an IP address. Raises ValueError, also for one with a zone (`fe80::1%eth0`), which may
-    be any text.
-    """
+    """Parse an IP address. Raises ValueError, also for one with a zone (`fe80::1%eth0`)."""
     if "%" in text:
         raise ValueError(f"an address without a zone is needed: {text}")
     return ip_address(text)
@@ -199,9 +197,7 @@ class Network:
 
     @property
     def leads_outside(self) -> bool:
-        """False for overlays, internal networks, and macvlan or ipvlan without the option
-        `parent`.
-        """
+        """False for overlays, internal networks, and macvlan or ipvlan without a `parent`."""
         return (
             self.driver != OVERLAY
             and not self.internal
@@ -214,9 +210,7 @@ class Network:
         return self.driver == IPVLAN and self.options.get(OPTION_IPVLAN_MODE) in {"l3", "l3s"}
 
     def is_host_isolated(self, version: int) -> bool:
-        """Return whether the gateway mode `isolated` keeps the host out of this IP version's
-        subnet.
-        """
+        """Return whether this IP version has the gateway mode `isolated`."""
         option = OPTION_GATEWAY_MODES[version == 6]
         return self.driver == BRIDGE and self.options.get(option) == "isolated"
 
@@ -234,9 +228,7 @@ class Network:
 
     @property
     def live_pools(self) -> tuple[Pool, ...]:
-        """The pools of the enabled IP versions; Docker keeps and shows an IPv6 subnet without
-        `--ipv6`.
-        """
+        """The pools of the enabled IP versions; others are only kept to be shown."""
         enabled = {4: self.enable_ipv4, 6: self.enable_ipv6}
         return tuple(pool for pool in self.pools if enabled[6 if ":" in pool.subnet else 4])
 

@@ -68,9 +68,7 @@ def _check_mtu(text: str | None) -> None:
 
 
 def _check_advertising(options: Mapping[str, str]) -> None:
-    """Refuse options for announcing addresses other than once or never, which is all the kernel
-    does.
-    """
+    """Refuse options that announce addresses other than once or never."""
     for option in OPTION_ADVERTISE:
         if option in options and not re.fullmatch(r"[+-]?\d+", options[option]):
             raise InvalidArgument(

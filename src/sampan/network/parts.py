@@ -65,9 +65,7 @@ class NetworkParts:
 def open_parts(
     settings: NetworkSettings, table: NetworkTable, names: NameTable, call: Call
 ) -> NetworkParts:
-    """Open the sockets and create all parts, without changing the machine. `call` runs a function
-    on this thread.
-    """
+    """Create all parts without changing the machine. `call` runs a function on this thread."""
     netlink, nft, watch = _open_sockets(table)
     kind = Firewall if settings.rules else NoFirewall
     firewall = kind(settings.table_name, nft, six=settings.rules6)

@@ -171,9 +171,7 @@ def _add_gateway(network: Network, pool: Pool) -> Pool:
 
 
 def _choose_device(spec: NetworkSpec, identifier: str, taken: Mapping[str, str]) -> str:
-    """Return the name of the network's bridge or parent. Raises Denied if another network has that
-    bridge.
-    """
+    """Return the name of the network's bridge or parent. Raises Denied for a bridge in use."""
     if spec.driver in {MACVLAN, IPVLAN}:
         return spec.options.get(OPTION_PARENT) or name_dummy_parent(spec.driver, short(identifier))
     name = spec.options.get(OPTION_BRIDGE_NAME) or f"br-{short(identifier)}"

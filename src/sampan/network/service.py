@@ -182,9 +182,7 @@ class NetworkService:
         sees_rules: bool = False,
         make: MakeNetns | None = None,
     ) -> Path:
-        """Create a network namespace with loopback and return its path; NewSandbox explains the
-        options.
-        """
+        """Create a network namespace with loopback (see NewSandbox), and return its path."""
         await self._expect(container_id, NewSandbox(dns, sees_rules, make))
         return await self._call(self._controller.create_sandbox, container_id, make)
 
@@ -198,9 +196,7 @@ class NetworkService:
         return self._settings.netns_root / container_id
 
     async def destroy_sandbox(self, container_id: str) -> None:
-        """Stop the container's resolver and relays, release its ports and addresses, and drop its
-        namespace.
-        """
+        """Drop the container's resolver, relays, ports, addresses and network namespace."""
         await self._resolvers.forget(container_id)
         await self._relays.stop(container_id)
         await self._call(self._destroy_sandbox, container_id)
@@ -274,9 +270,7 @@ class NetworkService:
         await self._call(self._controller.settle, container_id)
 
     async def announce_leave(self, container_id: str, network_id: str) -> None:
-        """Note on disk that a `leave` follows; call it before the container's record drops the
-        network.
-        """
+        """Note on disk that a `leave` follows, before the container's record changes."""
         await self._call(self._controller.announce_leave, container_id, network_id)
 
     async def leave(self, container_id: str, network_id: str) -> Endpoint:
@@ -311,9 +305,7 @@ class NetworkService:
     async def summon(
         self, text: str, container_id: str, name: str, aliases: Sequence[str] = ()
     ) -> Network:
-        """Return the network that a container is to join, asking the swarm to bring it here if it's
-        unknown.
-        """
+        """Return a network for a container to join, asking the swarm if it's unknown here."""
         try:
             return await self.get(text)
         except NoSuchNetwork:
@@ -360,9 +352,7 @@ class NetworkService:
         await self._relays.ensure(container_id, ports)
 
     async def finish_restore(self) -> None:
-        """Drop the namespaces and rules that no restored container has; call it after the last
-        `restore`.
-        """
+        """Drop the namespaces and rules that no restored container has."""
         await self._applier.resume()
         await self._call(self._controller.drop_strays)
         await self._call(self._parts.firewall.release)
@@ -378,9 +368,7 @@ class NetworkService:
         return await self._applier.apply(topology, thorough=thorough)
 
     async def catch_up(self) -> None:
-        """Write the postponed rules of large overlay networks whenever they are due, until
-        cancelled.
-        """
+        """Write large overlay networks' postponed rules when they are due, until cancelled."""
         await self._applier.catch_up()
 
     async def encryption_key(self) -> str:

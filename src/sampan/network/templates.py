@@ -14,9 +14,7 @@ from sampan.network.plan import check_name, check_pools
 
 
 def plan_template(spec: NetworkSpec, *, created_ns: int) -> Network:
-    """Return the record of a `--config-only` network. Raises Denied for options that it can't
-    have.
-    """
+    """Return the record of a `--config-only` network. Raises Denied for wrong options."""
     if spec.config_from:
         raise Denied("a configuration network cannot depend on another configuration network")
     if spec.ingress or spec.internal or spec.attachable:

@@ -56,9 +56,7 @@ def is_loaded(profile: str, profiles: Path = _PROFILES) -> bool:
 
 
 def check(asked: str | None, *, supported: bool) -> Sequence[str]:
-    """Return warnings for a profile without effect. Raises NoAppArmor for one that can't be
-    applied.
-    """
+    """Return warnings for a profile without effect. Raises NoAppArmor for an impossible one."""
     if supported or asked in {None, "", UNCONFINED}:
         return ()
     if asked != DEFAULT_PROFILE:
@@ -74,9 +72,7 @@ def choose(asked: str | None, *, privileged: bool, supported: bool) -> str:
 
 
 def apply(asked: str | None, *, privileged: bool, supported: bool) -> str:
-    """Return the profile for the OCI runtime, "" for none; load docker-default if needed.
-    Blocks.
-    """
+    """Return the runtime's profile, "" for none; load docker-default if needed. Blocks."""
     profile = choose(asked, privileged=privileged, supported=supported)
     return profile if profile != DEFAULT_PROFILE or _ensure_default() or asked else ""
 

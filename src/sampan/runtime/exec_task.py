@@ -34,9 +34,7 @@ class ExecTask:
     exit_code: "asyncio.Future[int]"
 
     async def wait(self) -> int:
-        """Wait for the process and return its exit code; 137 if the container's monitor was
-        killed.
-        """
+        """Wait for the process and return its exit code; 137 if the monitor was killed."""
         return await asyncio.shield(self.exit_code)
 
     async def resize(self, rows: int, columns: int) -> None:

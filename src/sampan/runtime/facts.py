@@ -123,9 +123,7 @@ class HostFacts:
 
 
 def own_capabilities(status: str) -> frozenset[str]:
-    """Return the capabilities that are permitted and in the bounding set, given
-    /proc/self/status.
-    """
+    """Return the capabilities that /proc/self/status shows as permitted and bounding."""
     permitted, bounding = (
         int(re.search(rf"^{name}:\s*([0-9a-f]+)", status, re.MULTILINE)[1], 16)  # type: ignore[index]  # always there
         for name in ("CapPrm", "CapBnd")

@@ -6,9 +6,7 @@ from sampan.oci.platform import Platform, host_platform, serves
 
 
 def why_not(platform: Platform) -> str:
-    """Return why the platform's programs can't run here; "" if they can, or the platform is
-    unknown.
-    """
+    """Return why the platform's programs can't run here; "" if they can or it is unknown."""
     if not platform.architecture or serves(platform, host_platform()):
         return ""
     if is_emulated(platform.architecture):

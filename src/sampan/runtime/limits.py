@@ -36,9 +36,7 @@ def with_defaults(host: HostSettings) -> HostSettings:
 
 
 def check(host: HostSettings, facts: HostFacts) -> list[str]:
-    """Check a new container's limits, capabilities and devices; return warnings. Raises
-    InvalidArgument.
-    """
+    """Check a container's host settings and return warnings. Raises InvalidArgument."""
     warnings = check_resources(host, facts)
     capabilities(host, facts)
     for rule in host.DeviceCgroupRules or ():
@@ -60,9 +58,7 @@ def check(host: HostSettings, facts: HostFacts) -> list[str]:
 
 
 def check_resources(wanted: Resources, facts: HostFacts) -> list[str]:
-    """Check the limits that `update` can change too; return warnings for those without effect
-    here.
-    """
+    """Check the limits that `update` can change; return warnings for unsupported ones."""
     wanted, warnings = discard(wanted, facts.unsupported)
     _check_memory(wanted)
     _check_cpu(wanted, facts)
@@ -145,9 +141,7 @@ def _check_cpu(wanted: Resources, facts: HostFacts) -> None:
 
 
 def _check_cpuset(name: str, what: str, asked: str, available: str) -> None:
-    """Raise InvalidArgument unless `asked` is a part of `available`; both are lists like
-    "0-2,7".
-    """
+    """Raise InvalidArgument unless `asked`, a list like "0-2,7", is a part of `available`."""
     if not asked:
         return
     ranges = _parse_ranges(asked)
@@ -180,9 +174,7 @@ def _check_ulimit(limit: Ulimit) -> None:
 
 
 def capabilities(host: HostSettings, facts: HostFacts, default: Iterable[str] = ()) -> list[str]:
-    """Return the container's capabilities in the kernel's order. Raises InvalidArgument for unknown
-    names.
-    """
+    """Return the container's capabilities in the kernel's order. Raises InvalidArgument."""
     added = _check_known(host.CapAdd or (), "CapAdd")
     dropped = _check_known(host.CapDrop or (), "CapDrop")
     if host.Privileged:
@@ -249,9 +241,7 @@ def choose_oom_score_adj(host: HostSettings, facts: HostFacts) -> int:
 
 
 def build_resources(host: Resources, facts: HostFacts) -> dict[str, Any]:
-    """Return OCI's `linux.resources` without devices, and without limits that this machine can't
-    set.
-    """
+    """Return OCI's `linux.resources`, without devices and without unsupported limits."""
     host, _ = discard(host, facts.unsupported)
     found: dict[str, Any] = {}
     memory = _drop_none(

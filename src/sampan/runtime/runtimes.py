@@ -77,9 +77,7 @@ class Runtimes:
         return found
 
     def list(self) -> dict[str, OciRuntime]:
-        """Return the runtimes by the names that `--runtime` takes, without containerd's outdated
-        name.
-        """
+        """Return the runtimes by the names that `--runtime` takes, but for an outdated one."""
         current = {name: self._stand_ins[name] for name in ("runc", CONTAINERD_NAMES[0])}
         return {**current, **self._runtimes}
 

@@ -15,9 +15,7 @@ _UNTIL_IT_ENDS = "true"
 
 
 def tell_systemd(group: str, limits: Limits) -> None:
-    """Set the limits as properties of the group's scope, if systemd made the group. Raises
-    Internal.
-    """
+    """Set the limits on the group's scope, if systemd made the group. Raises Internal."""
     properties = list_properties(limits) if scopes.is_scope(group) else {}
     if not properties:
         return
@@ -39,9 +37,7 @@ def tell_systemd(group: str, limits: Limits) -> None:
 
 
 def _write(name: str, value: int | bytes) -> Iterator[str]:
-    """Yield a property as arguments of busctl(1): name, type, value; an array begins with its
-    length.
-    """
+    """Yield a property as busctl(1) takes it: name, type, an array's length, values."""
     if isinstance(value, int):
         yield from (name, "t", str(value))
     else:

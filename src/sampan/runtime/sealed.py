@@ -30,9 +30,7 @@ class SealedPrograms:
         self._kept: dict[str, tuple[tuple[int, ...], int | None]] = {}
 
     def descriptor(self, path: str) -> int | None:
-        """Return the descriptor of a sealed, current copy of crun; None for other programs or on
-        failure.
-        """
+        """Return the descriptor of a sealed copy of crun; None for others or on failure."""
         if not Path(path).name.startswith("crun"):  # others may look for what lies beside them
             return None
         try:
@@ -57,9 +55,7 @@ class SealedPrograms:
 
 
 def _seal(path: str) -> int | None:
-    """Copy an ELF program into a sealed memory file and return a read-only descriptor; None on
-    failure.
-    """
+    """Return a read-only descriptor of a sealed copy of an ELF program; None on failure."""
     try:
         program = Path(path).read_bytes()
         if not program.startswith(_ELF):

@@ -190,9 +190,7 @@ class SeccompPrograms:
             write_atomic(config, msgspec.json.encode(spec), durable=False)
 
     def annotations(self, profile: dict[str, Any]) -> Mapping[str, str]:
-        """Return the annotation that hands crun the compiled profile; none if it can't be
-        compiled.
-        """
+        """Return the annotation with the compiled profile for crun; none if compiling fails."""
         program = self._program(msgspec.json.encode(profile))
         return {CRUN_ANNOTATION: program} if program else {}
 

@@ -45,9 +45,7 @@ def check(options: Iterable[str] | None) -> None:
 
 
 def find(options: Iterable[str] | None, wanted: str) -> str | None:
-    """Return the value of an option, the last one if there are several; None when it isn't
-    given.
-    """
+    """Return the last value of an option; None when it isn't given."""
     found = None
     for name, separator, value in map(_split, options or ()):
         if name == wanted:

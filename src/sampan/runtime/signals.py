@@ -13,9 +13,7 @@ class InvalidSignal(InvalidArgument):
 
 
 def parse_signal(text: str) -> int:
-    """Return the number of a signal like "SIGTERM", "term", "15" or "SIGRTMIN+3". Raises
-    InvalidSignal.
-    """
+    """Return the number of "SIGTERM", "term", "15" or "SIGRTMIN+3". Raises InvalidSignal."""
     if text.isdecimal():
         number = int(text)
         if not 1 <= number <= _HIGHEST:

@@ -34,9 +34,7 @@ class TaskStream:
                 self._sock.close()
 
     async def write(self, data: bytes) -> None:
-        """Write to stdin, waiting while the process doesn't read. Drops the data if the process is
-        gone.
-        """
+        """Write to stdin, waiting for room; drop the data if the process is gone."""
         if not self._closed:
             with contextlib.suppress(OSError):
                 await asyncio.get_running_loop().sock_sendall(self._sock, data)

@@ -82,9 +82,7 @@ def ids_of_root(uid: int, gid: int, etc: Path = ETC) -> IdMap:
 
 
 def check(text: str, etc: Path = ETC) -> None:
-    """Check a `userns-remap` setting without creating anything. Raises InvalidArgument and
-    NotFound.
-    """
+    """Check a `userns-remap` setting, creating nothing. Raises InvalidArgument, NotFound."""
     if text != DEFAULT:
         find_ids(text, lambda _: None, etc)
 

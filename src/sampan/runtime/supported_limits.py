@@ -106,9 +106,7 @@ def _has_v1(layout: CgroupLayout, file: str) -> bool:
 
 
 def _find_unsupported_on_v2(layout: CgroupLayout, blocks: Path) -> frozenset[str]:
-    """Return the fields that version 2 lacks here. I/O weights need the scheduler bfq or the cost
-    model.
-    """
+    """Return the fields that version 2 lacks here; I/O weights need bfq or the cost model."""
     found = {name for name, file in _V1_FILES.items() if not _has_v2(layout, file)}
     found.update(_NEVER_ON_V2)
     if not any("bfq" in path.read_text() for path in blocks.glob("*/queue/scheduler")):

@@ -116,9 +116,7 @@ class Task:
                 self._learn_exit(facts["exit"])
 
     async def await_gone(self, facts: dict[str, Any]) -> None:
-        """Wait up to `GONE_S` until the monitor has removed an ended task's runtime state and
-        cgroup.
-        """
+        """Wait up to `GONE_S` until the monitor has removed the ended task's state."""
         if facts["state"] != "gone":
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(GONE_S):
@@ -344,9 +342,7 @@ class Task:
         return True
 
     async def _end_silent(self) -> None:
-        """Wait for a killed container's end; if its monitor doesn't report it, kill the monitor
-        too.
-        """
+        """Wait for a killed container's end, and kill its monitor if that stays silent."""
         assert self._pidfd is not None
         await self._pidfd.wait()
         with contextlib.suppress(TimeoutError):

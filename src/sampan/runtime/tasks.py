@@ -122,9 +122,7 @@ class TaskService:
         self._warmth.expect_moves()
 
     async def create(self, spec: TaskSpec) -> Task:
-        """Start a monitor for `spec` and wait until it listens; the container isn't launched
-        yet.
-        """
+        """Start a monitor for `spec` and wait until it listens; nothing is launched yet."""
         task = await self.begin(spec)
         try:
             await task.await_ready()
@@ -135,9 +133,7 @@ class TaskService:
         return task
 
     async def begin(self, spec: TaskSpec) -> Task:
-        """Start a monitor for `spec` without waiting; the caller calls `await_ready` on the
-        task.
-        """
+        """Start a monitor for `spec`; the caller waits with the task's `await_ready`."""
         self.warm_up()
         if isinstance(spec.log, RemoteLog):
             self._log_sender.ensure()
@@ -186,9 +182,7 @@ class TaskService:
             shutil.rmtree(spec.state_dir, ignore_errors=True)
 
     async def _reach(self, spec: TaskSpec) -> Task | None:
-        """Return the running task through its monitor; None if the monitor is gone or nothing
-        runs.
-        """
+        """Return the running task; None if its monitor is gone or nothing runs."""
         try:
             sock = await connect(spec.state_dir)
         except MonitorGone:
@@ -223,9 +217,7 @@ class TaskService:
     async def _reach_silent(
         self, spec: TaskSpec, task: Task, answer: "asyncio.Task[dict[str, Any]]"
     ) -> Task | None:
-        """Adopt a silent monitor's running container; kill the monitor and return None if none
-        runs.
-        """
+        """Adopt a silent monitor's container; if none runs, kill the monitor and return None."""
         running = _read_running(spec)
         if running is not None and read_exit(spec) is None:
             task.take_over_silent(running, answer)
@@ -237,9 +229,7 @@ class TaskService:
         return None
 
     async def _end_orphan(self, spec: TaskSpec) -> ExitStatus | None:
-        """Kill a container whose monitor was killed before it recorded an end, and record status
-        137.
-        """
+        """Kill a container whose monitor died without an exit record; record status 137."""
         if not (spec.state_dir / runningfile.NAME).exists():
             return None
         if _read_running(spec) is not None:
@@ -306,9 +296,7 @@ class _Config(msgspec.Struct):
 
 
 def _restore_cgroup(spec: TaskSpec) -> TaskSpec:
-    """Return the spec with the cgroup of its bundle, which a daemon with other settings may have
-    chosen.
-    """
+    """Return the spec with its bundle's cgroup, which other settings may have chosen."""
     try:
         config = msgspec.json.decode((spec.bundle / "config.json").read_bytes(), type=_Config)
     except (OSError, msgspec.DecodeError):  # never begun, or torn by a power cut

@@ -45,9 +45,7 @@ class GroupWarmth:
 
     @contextmanager
     def keep_warm(self) -> Iterator[None]:
-        """Keep moves between cgroups quick during a call of the runtime, for `LONGEST_S` at
-        most.
-        """
+        """Keep moves between cgroups quick during the block, for `LONGEST_S` at most."""
         self._runtimes += 1
         self.expect_moves()
         try:

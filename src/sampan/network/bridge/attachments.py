@@ -110,9 +110,7 @@ class EndpointDevices:
         self._release(endpoint)
 
     def unplug(self, path: Path, present: Sequence[Endpoint], endpoint: Endpoint) -> None:
-        """Remove an endpoint's interface and repair the default routes, without releasing its
-        addresses.
-        """
+        """Remove an endpoint's interface and repair the routes, but keep its addresses."""
         attempt(self._take_out, path, endpoint, what="undo an interface")
         self.repair_routes(path, endpoints.list_default_routes([*present, endpoint]), present)
 
@@ -209,9 +207,7 @@ class EndpointDevices:
             sandbox.detach_inside(path, endpoint.interface)
 
     def abandon(self, path: Path, endpoint: Endpoint) -> None:
-        """Release the endpoint's addresses, before its sandbox is dropped together with its
-        interfaces.
-        """
+        """Release the endpoint's addresses, before its sandbox is dropped."""
         if endpoint.interface and not endpoint.host_interface:
             # two faces of one parent can't have the same address, not even for a moment
             sandbox.detach_inside(path, endpoint.interface)

@@ -127,18 +127,14 @@ def _disable_dad(name: str) -> None:
 
 
 def remove_bridge(netlink: Netlink, network: Network) -> None:
-    """Delete the network's bridge, unless it is missing or somebody else's. Blocks for tens of
-    milliseconds.
-    """
+    """Delete the network's bridge, if it exists and is ours. Takes tens of milliseconds."""
     link = netlink.find_link(network.bridge_name)
     if link is not None and not network.adopted:
         netlink.execute(rt.delete_link(link.index))
 
 
 def remove_bridges(netlink: Netlink, networks: Iterable[Network]) -> None:
-    """Delete many networks' bridges in hardly more time than one takes. Raises NetlinkError if one
-    stays.
-    """
+    """Delete many networks' bridges in one go. Raises NetlinkError if one stays."""
     names = [network.bridge_name for network in networks if not network.adopted]
     indexes = [link.index for link in map(netlink.find_link, names) if link]
     if indexes:
@@ -147,9 +143,7 @@ def remove_bridges(netlink: Netlink, networks: Iterable[Network]) -> None:
 
 
 def make_port_name(prefix: str, endpoint_id: str) -> str:
-    """Return the name of the host's end of an endpoint. It has the full 15 characters, so `veth0`
-    is never ours.
-    """
+    """Return the name of an endpoint's host end: always 15 characters, so never `veth0`."""
     return f"{prefix}{endpoint_id}"[:_IFNAMSIZ]
 
 

@@ -18,9 +18,7 @@ Setting = tuple[str, str, str, str]  # family, group, name, value
 
 
 def parse_settings(options: Mapping[str, str]) -> list[Setting]:
-    """Parse the sysctls among an endpoint's driver options. Raises InvalidArgument with all
-    faults.
-    """
+    """Parse the sysctls among an endpoint's driver options. Raises InvalidArgument."""
     found, reasons = [], []
     for text in options[OPTION_SYSCTLS].split(",") if OPTION_SYSCTLS in options else ():
         match = _SETTING.fullmatch(text)
@@ -38,9 +36,7 @@ def parse_settings(options: Mapping[str, str]) -> list[Setting]:
 
 
 def list_interface_sysctls(options: Mapping[str, str], interface: str) -> Sequence[tuple[str, str]]:
-    """Return the endpoint's sysctls for this interface, as pairs of path below /proc/sys and
-    value.
-    """
+    """Return the endpoint's sysctls for this interface as (path below /proc/sys, value)."""
     return [
         (f"net/{family}/{group}/{interface}/{name}", value)
         for family, group, name, value in parse_settings(options)

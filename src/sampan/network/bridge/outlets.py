@@ -50,9 +50,7 @@ class GatewayBridge:
         return self.provisioner.create(NetworkSpec(GATEWAY_NETWORK, options=options))
 
     def is_needed(self, present: Iterable[Endpoint]) -> bool:
-        """Return whether one of the endpoints is in an overlay that isn't internal, and so needs a
-        gateway.
-        """
+        """Return whether one of the endpoints is in an overlay that isn't internal."""
         overlays = (end.network_id for end in present if end.driver == OVERLAY)
         return any(not self.table.get(network_id).internal for network_id in overlays)
 
@@ -76,9 +74,7 @@ class GatewayBridge:
         )
 
     def adopt_existing(self, container_id: str, path: Path) -> Endpoint | None:
-        """Find the sandbox's endpoint in docker_gwbridge from an earlier daemon, and claim its
-        address.
-        """
+        """Find an earlier daemon's endpoint in docker_gwbridge, and claim its address."""
         network = self.table.find_name(GATEWAY_NETWORK)
         if network is None:
             return None

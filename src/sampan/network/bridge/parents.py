@@ -80,9 +80,7 @@ def _create_vlan(netlink: Netlink, name: str) -> None:
 
 
 def remove_parent(netlink: Netlink, network: Network) -> None:
-    """Delete the network's parent interface, unless it is missing or was there before the
-    network.
-    """
+    """Delete the network's parent interface, if it exists and we created it."""
     link = netlink.find_link(network.bridge_name)
     if link is not None and not network.adopted:
         netlink.execute(rt.delete_link(link.index))

@@ -112,9 +112,7 @@ class Provisioner:
             self._firewall.close_forwarding(version)
 
     def _set_up(self, network: Network, settings: str = bridge.DEVICE_SETTINGS) -> None:
-        """Set up the network's address pools, device and rules; undo everything if one step
-        fails.
-        """
+        """Set up the network's addresses, device and rules; undo all if one step fails."""
         with ExitStack() as undo:
             undo.callback(self._addresses.close, network.id)
             self._addresses.open(network)
@@ -181,9 +179,7 @@ class Provisioner:
         return [link.name for link in map(self._netlink.find_link_at, ways) if link]
 
     def get_uplink_index(self, network: Network) -> int:
-        """Return the index of the network's bridge or parent. Raises Unavailable if it couldn't be
-        set up.
-        """
+        """Return the index of the network's bridge or parent. Raises Unavailable without one."""
         if network.id not in self._indexes:
             raise Unavailable(f"the bridge of network {network.name} couldn't be set up")
         return self._indexes[network.id]
@@ -278,9 +274,7 @@ class Provisioner:
         return network.adopted or self._netlink.find_link(network.bridge_name) is None
 
     def _forget(self, networks: Sequence[Network]) -> None:
-        """Delete the networks' documents, which is the commit point; set the networks up again if
-        that fails.
-        """
+        """Commit the removal by deleting the documents; on failure set the networks up again."""
         try:
             self._table.remove_many(networks)
         except BaseException:

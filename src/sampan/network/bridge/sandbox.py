@@ -78,9 +78,7 @@ class SandboxInterface:
 
 
 def create_sandbox(path: Path, make: namespaces.MakeNetns | None = None) -> None:
-    """Create a network namespace with loopback at `path`. New interfaces get IPv6 only with an
-    address.
-    """
+    """Create a network namespace with loopback at `path`, with IPv6 off by default."""
     namespaces.create_netns(path, _prepare, make)
 
 

@@ -130,9 +130,7 @@ def answer(packet: bytes, question: DnsQuestion, names: NameTable, view: View) -
 
 
 def is_failure(answer: bytes) -> bool:
-    """Return whether an upstream server's answer is a failure, so that the next server should be
-    asked.
-    """
+    """Return whether an upstream server's answer is SERVFAIL, REFUSED or too short."""
     return len(answer) < _HEADER.size or answer[3] & 0x0F in {SERVFAIL, REFUSED}
 
 

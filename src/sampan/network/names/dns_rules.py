@@ -75,9 +75,7 @@ def find_ports() -> Ports | None:
 
 
 def lead_to(ports: Ports) -> None:
-    """Write the rules that lead 127.0.0.11:53 to these ports, replacing earlier ones. Raises
-    OSError.
-    """
+    """Replace the rules that lead 127.0.0.11:53 to these ports. Raises OSError."""
     nf.commit(
         [
             nfchains.add_table(_CHAIN.family, _CHAIN.table),
@@ -103,9 +101,7 @@ def _make_redirect(proto: int, port: int) -> nf.NftMessage:
 
 
 def show(ports: Ports) -> None:
-    """Add dockerd's iptables rules for the same ports, for iptables-save to show. A failure is only
-    logged.
-    """
+    """Add dockerd's rules for the same ports, for iptables-save to show; log a failure."""
     (_, _, _, there), (_, _, _, back) = _SHOWN_CHAINS
     rules = [
         rule

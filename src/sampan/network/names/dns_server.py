@@ -164,9 +164,7 @@ class SandboxResolver:
         kind: socket.SocketKind,
         exchange: Callable[[socket.socket, tuple[str, int], bytes], Awaitable[bytes]],
     ) -> bytes | None:
-        """Ask the upstream servers in order; return the first good answer, else the last failure,
-        else None.
-        """
+        """Ask the upstream servers in order; return the first good answer, else the last one."""
         found: bytes | None = None
         for server in self._servers():
             try:

@@ -94,9 +94,7 @@ def nameservers(text: str) -> list[str]:
 
 
 def list_reachable_nameservers(text: str) -> list[str]:
-    """Return a resolv.conf's servers without loopback addresses; Docker's public ones if none is
-    left.
-    """
+    """Return a resolv.conf's servers that aren't loopback, or else Docker's public ones."""
     kept = [server for server in nameservers(text) if not _is_loopback(server)]
     return kept or list(FALLBACK_SERVERS)
 

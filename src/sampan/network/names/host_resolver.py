@@ -14,9 +14,7 @@ _FRESH_S = 5.0
 
 
 def read_host_resolv_conf(path: Path = HOST_RESOLV_CONF) -> str:
-    """Return the host's resolv.conf, or systemd-resolved's in place of its stub; "" if there is
-    none.
-    """
+    """Return the host's resolv.conf (systemd-resolved's real one); "" if there is none."""
     try:
         text = path.read_text(errors="replace")
         if nameservers(text) == _STUB and _STUB_UPSTREAM.exists():

@@ -73,9 +73,7 @@ class Resolvers:
         explicit = expected.servers
 
         def view() -> View:
-            """Return the container's view. Queries go to its own servers even from an internal
-            network.
-            """
+            """Return the container's view; with its own servers it always forwards."""
             seen = controller.view(container_id)
             return replace(seen, forwards=True) if explicit else seen
 

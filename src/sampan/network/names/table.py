@@ -78,9 +78,7 @@ class NameTable:
     def set_swarm_names(
         self, network: str, names: _Table, addresses: Mapping[str, Endpoint]
     ) -> None:
-        """Set the swarm's names and addresses of a network; they take precedence over local
-        endpoints.
-        """
+        """Set the swarm's names and addresses of a network, which go before local ones."""
         self._far[network] = names, addresses
 
     def drop_swarm_names(self, network: str) -> None:

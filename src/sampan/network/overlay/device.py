@@ -126,18 +126,14 @@ def _ensure_vxlan(
 
 
 def _enable_ipv6(name: str) -> None:
-    """Enable IPv6 on a VXLAN device without giving it an address, so that it answers for
-    neighbours.
-    """
+    """Enable IPv6 on a VXLAN device, without an address, so that it answers for neighbours."""
     ensure_sysctl(f"net/ipv6/conf/{name}/addr_gen_mode", "1")
     ensure_sysctl(f"net/ipv6/conf/{name}/accept_ra", "0")
     ensure_sysctl(f"net/ipv6/conf/{name}/disable_ipv6", "0")
 
 
 def _create_encrypted(wanted: rtneigh.Vxlan, path: Path) -> None:
-    """Create a VXLAN device whose tunnels begin in WireGuard's namespace. Raises Unavailable
-    without that.
-    """
+    """Create a VXLAN device that sends through WireGuard. Raises Unavailable without it."""
     if not namespaces.is_netns(path):
         raise Unavailable("there is no encrypted way to other nodes")
     home = namespaces.open_netns(namespaces.OWN)

@@ -55,17 +55,13 @@ class EncryptedPath:
         self._end = ("", 0)
 
     def public_key(self) -> str:
-        """Return this node's public key, creating the key if needed; "" if the node can't
-        encrypt.
-        """
+        """Return this node's public key, created if needed; "" if it can't encrypt."""
         if self._key_path is None or not self._is_able():
             return ""
         return base64.b64encode(self._ensure_key().public_key().public_bytes_raw()).decode()
 
     def ensure(self, name: str, vtep: str, port: int, mtu: int) -> None:
-        """Create the namespace and its WireGuard device, for the network `name`. Raises
-        NoWireGuard.
-        """
+        """Create the WireGuard device for the network `name`. Raises NoWireGuard."""
         if not self._is_able():
             raise NoWireGuard(name)
         if self._end == (vtep, port):
@@ -97,9 +93,7 @@ class EncryptedPath:
             netlink.execute(rtroutes.replace_default_route(IPv4Address("0.0.0.0"), index))
 
     def sync(self, keys: Mapping[str, str]) -> None:
-        """Make exactly these nodes WireGuard's peers. `keys` has public keys by tunnel end, this
-        node's too.
-        """
+        """Set WireGuard's peers to `keys`: public keys by tunnel end, our own included."""
         own, port = self._end
         wanted = {end: key for end, key in keys.items() if end != own}
         if not own or wanted == self._known:

@@ -68,9 +68,7 @@ class Mesh:
     def apply(
         self, state: OverlayState | None, ports: tuple[MeshPort, ...], *, thorough: bool = False
     ) -> list[str]:
-        """Set up the ingress sandbox and its ports, and return the failures; without `state`,
-        remove both.
-        """
+        """Set up the ingress sandbox and its ports, or remove them; return the failures."""
         if state is None or not state.node_address:
             self.remove()
             return []
@@ -135,9 +133,7 @@ class Mesh:
         return made
 
     def _take_up(self, state: OverlayState, ports: Iterable[MeshPort]) -> Endpoint | None:
-        """Adopt the ingress sandbox of an earlier daemon and return its endpoint; None if it is
-        incomplete.
-        """
+        """Return the endpoint of an earlier daemon's ingress sandbox, if that is complete."""
         if not namespaces.is_netns(self._path):
             return None
         face = sandbox.find_interface(self._path, ip_interface(state.node_address).network)

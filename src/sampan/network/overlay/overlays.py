@@ -77,9 +77,7 @@ class Overlays:
     # --- a start of the daemon -----------------------------------------------------------
 
     def load(self) -> None:
-        """Load the stored topology's names and virtual addresses, before containers are
-        restored.
-        """
+        """Load the stored names and virtual addresses, before containers are restored."""
         path = self._settings.topology_path
         if path is None or not path.exists():
             return
@@ -102,9 +100,7 @@ class Overlays:
     # --- changes -------------------------------------------------------------------------
 
     def apply(self, topology: Topology, *, thorough: bool = False) -> list[str]:
-        """Store and apply a topology, and return the failures. With `thorough`, check unchanged
-        networks too.
-        """
+        """Store and apply a topology, with `thorough` unchanged parts too; return failures."""
         if thorough:
             self._known.clear()
             self._entries.clear()
@@ -226,9 +222,7 @@ class Overlays:
         self._vips.close()
 
     def withdraw(self) -> None:
-        """Remove the ingress sandbox and WireGuard's namespace; the provisioner removes the
-        bridges.
-        """
+        """Remove the ingress sandbox and WireGuard's namespace, but not the bridges."""
         self._mesh.remove()
         self._encryption.remove()
 

@@ -65,9 +65,7 @@ class NodeWatch:
                 await self._tell(self._silence.silent)
 
     async def _ask(self, nodes: Mapping[str, str]) -> set[str] | None:
-        """Probe the nodes and return the tunnel ends that answered; None if no probe could be
-        sent.
-        """
+        """Return the tunnel ends that answer a probe; None if none could be sent."""
         try:
             await self._inside(self._open)
             return None if self._door is None else await ask(self._door, nodes)
@@ -96,9 +94,7 @@ class NodeWatch:
 
 
 async def ask(door: socket.socket, nodes: Mapping[str, str]) -> set[str]:
-    """Send an echo request to each node, wait one period, and return the tunnel ends that
-    answered.
-    """
+    """Ping each node, wait one period, and return the tunnel ends that answered."""
     token, ends = secrets.token_bytes(16), {address: end for end, address in nodes.items()}
     for address in ends:
         # no way to a node is no answer; a full buffer neither

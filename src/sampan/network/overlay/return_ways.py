@@ -37,9 +37,7 @@ _MARK, _MASK = 0x5A000000, 0xFF000000
 
 
 def derive_mark(node: str) -> int:
-    """Return the packet mark for a node's ingress address; it also numbers the node's routing
-    table.
-    """
+    """Return the packet mark, and routing table's number, for a node's ingress address."""
     return _MARK | (int(IPv4Address(node)) & ~_MASK)
 
 
@@ -77,9 +75,7 @@ class ReturnWays:
         ports: Iterable[MeshPort],
         endpoints: Mapping[str, Endpoint],
     ) -> None:
-        """Write the return routes into all containers of the ingress network; `endpoints` has them
-        by container.
-        """
+        """Write the return routes for the ingress network's `endpoints`, by container."""
         wanted = state is not None and any(port.keeps_source for port in ports)
         peers = state.peers if state is not None and wanted else ()
         self._network = state.id if state is not None and wanted else ""
@@ -92,9 +88,7 @@ class ReturnWays:
                 log.warning(fields("ways.not_written", container=container_id, reason=error))
 
     def enter(self, container_id: str, endpoint: Endpoint) -> None:
-        """Write the return routes and rules into one container's sandbox, if the endpoint is in the
-        ingress network.
-        """
+        """Write the return routes into a sandbox, if the endpoint is in the ingress network."""
         known = self._written.get(container_id) == self._nodes
         if endpoint.network_id != self._network or known or container_id == INGRESS_SANDBOX:
             return

@@ -50,9 +50,7 @@ class IngressFacts:
 def mesh_text(
     interface: str, ports: Sequence[MeshPort], start: int = 0, around: IngressFacts | None = None
 ) -> str:
-    """Return the commands that write the mesh's whole table; `interface` leads into the ingress
-    network.
-    """
+    """Return the commands for the mesh's table; `interface` is in the ingress network."""
     kept = _render_kept_sources(interface, ports, around or IngressFacts())
     lines = [_MESH_FRAME.format(table=MESH_TABLE, interface=interface, kept=kept)]
     lines += (

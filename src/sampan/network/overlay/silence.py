@@ -47,9 +47,7 @@ def list_other_nodes(topology: Topology) -> Iterator[OverlayPeer]:
 
 
 def exclude_nodes(topology: Topology, silent: Collection[str]) -> Topology:
-    """Return the topology without the tasks behind these tunnel ends; the nodes stay peers, to be
-    probed.
-    """
+    """Return the topology without the tasks behind these tunnel ends; peers stay."""
     if not silent:
         return topology
     behind = {

@@ -172,9 +172,7 @@ def _name_chain(family: _Family, vni: int, vip: str) -> Chain:
 def _make_balancer(
     family: _Family, chain: Chain, backends: Sequence[str], start: int, number: int
 ) -> list[NftMessage]:
-    """Return the messages for a service's balancing rule; `number` identifies its map in the
-    transaction.
-    """
+    """Return the messages for a service's balancing rule, whose map has the id `number`."""
     first = start % len(backends)
     addresses = [family.pack(one) for one in (*backends[first:], *backends[:first])]
     if len(addresses) == 1:

@@ -147,9 +147,7 @@ class VirtualAddresses:
             self._write(container_id, path, network_id)
 
     def adopt_existing(self, container_id: str, path: Path, network_id: str) -> None:
-        """Write the network's rules into a sandbox of an earlier daemon; a failure is only
-        logged.
-        """
+        """Write the network's rules into an earlier daemon's sandbox; log a failure."""
         if network_id in self._networks:
             self._try_write(container_id, path, network_id)
 
@@ -183,9 +181,7 @@ class VirtualAddresses:
     def _write(
         self, container_id: str, path: Path, network_id: str, shrunk: tuple[str, ...] = ()
     ) -> None:
-        """Write the rules that the sandbox lacks, and forget UDP flows to the addresses
-        `shrunk`.
-        """
+        """Write the rules that the sandbox lacks, and forget UDP flows to `shrunk`."""
         served = self._networks[network_id]
         there = self._written.pop((container_id, network_id), None)
         start = choose_first_backend(container_id, self._round)

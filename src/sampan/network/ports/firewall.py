@@ -76,9 +76,7 @@ class Firewall:
         return self._six or ":" not in host_ip
 
     def release(self) -> None:
-        """Replace an earlier daemon's tables by the present state, once all containers are
-        restored.
-        """
+        """Replace an earlier daemon's tables, once all containers are restored."""
         if self._held:
             self._held = False
             self._write_all()
@@ -176,9 +174,7 @@ class Firewall:
         self._commit("".join(commands + self._render_target_changes(direct)))
 
     def restore_ports(self, rules: Iterable[PortRule]) -> None:
-        """Record ports that an earlier daemon published; while its table is kept, nothing is
-        written.
-        """
+        """Record an earlier daemon's ports; while its table is kept, nothing is written."""
         if self._held:
             self._ports.update(
                 (rule.key, rule) for rule in rules if self.has_rules_for(rule.host_ip)
@@ -195,9 +191,7 @@ class Firewall:
         self._commit("".join(commands + self._render_target_changes(direct)))
 
     def _list_direct_targets(self) -> set[tuple[str, str, int]]:
-        """Return the published ports that trusted interfaces may reach at the container's own
-        address.
-        """
+        """Return the ports that trusted interfaces may reach at the container's address."""
         trusting = [
             ip_network(subnet)
             for bridge in self._bridges.values()

@@ -20,9 +20,7 @@ _ANSWER_S, _LIMIT_S = 5, 10.0
 
 
 def call_zones(method: str, *arguments: str) -> str:
-    """Call a method of firewalld's zone interface over D-Bus, with string arguments, and return
-    busctl's output.
-    """
+    """Call firewalld's zone interface with string arguments; return busctl's output."""
     busctl = shutil.which("busctl")
     if busctl is None:
         raise FileNotFoundError("busctl (of systemd) is missing")
@@ -48,9 +46,7 @@ class Firewalld:
         self.failed = False  # the last time; it may just be starting
 
     def trust(self, bridges: Iterable[str], *, keep: bool = False) -> None:
-        """Put bridges without a zone into `trusted`, and take our former bridges out unless `keep`
-        is set.
-        """
+        """Put bridges without a zone into `trusted`; without `keep`, take former ones out."""
         wanted = set(bridges)
         try:
             zones = self._call("getActiveZones")

@@ -101,9 +101,7 @@ class ForeignChains:
         *,
         keep: bool,
     ) -> list[NftMessage]:
-        """Return the messages that fill our accepting chain and put the jump to it at the right
-        place.
-        """
+        """Return the messages that fill our accepting chain and place the jump to it."""
         own = chain.beside(self._table)
         changes = [nfchains.add_chain(own)] if present is None else []
         there = {rule.interface: rule for rule in present or ()}
@@ -132,9 +130,7 @@ class ForeignChains:
         return [nfchains.delete_rule(chain, rule.handle) for rule in ours]
 
     def _plan_user_chains(self, chains: Chains) -> list[NftMessage]:
-        """Return the messages that restore FORWARD, DOCKER-USER and the jump between them where
-        missing.
-        """
+        """Return the messages that restore FORWARD and DOCKER-USER where they are missing."""
         changes = []
         for family in ("ip", "ip6") if _HOST_IPV6.exists() else ("ip",):
             forward = Chain(family, _TABLE, _FORWARD)
@@ -154,9 +150,7 @@ class ForeignChains:
         return changes
 
     def _clean_former(self, chains: Chains) -> list[NftMessage]:
-        """Return, the first time only, the messages that delete the commented rules of earlier
-        versions.
-        """
+        """Return, only once, the messages that delete the rules of earlier versions."""
         if self._cleaned:
             return []
         self._cleaned = True

@@ -48,9 +48,7 @@ class LegacyChains:
         self.leads = self._is_default() if leads is None else leads
 
     def _is_default(self) -> bool:
-        """Return whether the command `iptables` means iptables-legacy, and the kernel supports
-        it.
-        """
+        """Return whether `iptables` means iptables-legacy, and the kernel supports it."""
         if "ip" not in self._tools or not (default := shutil.which("iptables")):
             return False
         try:
@@ -119,9 +117,7 @@ class LegacyChains:
                 _run(tool, "-D", self._own, *rule)
 
     def _place(self, tool: str, rows: Sequence[ForwardRule]) -> None:
-        """Insert the jump to our chain behind the jump to DOCKER-USER, and delete misplaced
-        ones.
-        """
+        """Put the jump to our chain behind that to DOCKER-USER, and delete misplaced ones."""
         index = place_in_iptables(rows, self._own)
         if index is None:
             return
@@ -132,9 +128,7 @@ class LegacyChains:
         log.info(fields("firewall.legacy_opened", tool=Path(tool).name))
 
     def _clean_former(self, tool: str, listed: Iterable[list[str]]) -> None:
-        """Delete the commented accept rules that earlier versions put into other programs'
-        chains.
-        """
+        """Delete the rules that earlier versions put into other programs' chains."""
         for row in listed:
             if row[0] == "-A" and f"sampan:{self._own}" in row:
                 _run(tool, "-D", *row[1:])

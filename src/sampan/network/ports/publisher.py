@@ -47,9 +47,7 @@ class PortTarget(NamedTuple):
     ipv6: str = ""
 
     def get_address_for(self, host_ip: str) -> str:
-        """Return the container's address for packets to `host_ip`; "" if no rule can translate
-        them.
-        """
+        """Return the container's address for packets to `host_ip`; "" if rules can't do it."""
         if ":" not in host_ip:
             return self.ipv4
         return "" if host_ip == IPV6.loopback else self.ipv6
@@ -73,9 +71,7 @@ class Publication:
 
 
 class PortPublisher:
-    """The published ports of all containers. With `relay`, relays carry them when the firewall is
-    off.
-    """
+    """The published ports of all containers; with `relay` they work without a firewall."""
 
     def __init__(self, firewall: Firewall, *, relay: bool = True) -> None:
         self._firewall = firewall
@@ -84,9 +80,7 @@ class PortPublisher:
         self._publications: dict[str, Publication] = {}
 
     def target(self, container_id: str) -> PortTarget:
-        """Return the addresses that the container's ports lead to. May be called from any
-        thread.
-        """
+        """Return the addresses that the container's ports lead to. Thread-safe."""
         found = self._publications.get(container_id)
         return found.target if found else PortTarget()
 
@@ -228,17 +222,13 @@ class PortPublisher:
                 self._reservations.release(reservation)
 
     def _forget_flows(self, publication: Publication) -> None:
-        """Drop the tracked UDP flows to the ports, so that their next packets meet the present
-        rules.
-        """
+        """Drop the tracked UDP flows to the ports, so that they meet the present rules."""
         ports = [(held.port, ":" in held.host_ip) for held, _ in publication.ports if held.is_udp]
         forget_udp_ports({port for port, six in ports if not six}, socket.AF_INET)
         forget_udp_ports({port for port, six in ports if six}, socket.AF_INET6)
 
     def doors(self, container_id: str) -> list[tuple[socket.socket, int]]:
-        """Return the listening sockets that need a relay, each with its container port; the caller
-        closes them.
-        """
+        """Return copies of the sockets that need a relay, each with its container port."""
         publication = self._publications.get(container_id)
         opened: list[tuple[socket.socket, int]] = []
         for held, container_port in publication.ports if publication else ():
@@ -265,9 +255,7 @@ class PortPublisher:
 
 
 def _count_choices(request: PortRequest) -> int:
-    """Return how many ports would satisfy the request; requests with the least choice are served
-    first.
-    """
+    """Return how many ports would satisfy the request, to serve narrow requests first."""
     if not request.host_port:
         return _ANY_PORT
     return max(request.host_port_end - request.host_port, 0)
@@ -284,9 +272,7 @@ def has_host_ipv6() -> bool:
 def choose_host_addresses(
     request: PortRequest, target: PortTarget, default: str, *, six: bool = True
 ) -> list[str]:
-    """Return the host's addresses on which to publish a port; `six` means that the host has
-    IPv6.
-    """
+    """Return the host's addresses for a published port; with `six` the host has IPv6."""
     address = ip_address(request.host_ip or default)
     chosen = str((address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address)
     relayed = request.proto in _RELAYED

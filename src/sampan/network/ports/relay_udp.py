@@ -31,9 +31,7 @@ class Flow:
 
 
 class UdpRelay:
-    """A UDP proxy that owns the bound socket `door`. `target` gives the container's address, "" for
-    none.
-    """
+    """A UDP proxy that owns the socket `door`. `target` gives the container's address, or ""."""
 
     def __init__(
         self, door: socket.socket, port: int, target: Callable[[], str], slots: SocketSlots

@@ -30,9 +30,7 @@ CHUNK_BYTES = 1 << 16
 
 
 def send_line(sock: _socket.socket, message: Request) -> None:
-    """Send the answer that precedes a raw stream, without waiting: it fits into the empty
-    buffer.
-    """
+    """Send the answer that precedes a raw stream; it fits into the empty buffer."""
     try:
         sock.send(plainjson.encode(message).encode() + b"\n")
     except OSError:

@@ -46,9 +46,7 @@ class Cutter:
         self._limit = limit
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Add output and return the finished pieces; a piece without newline goes on in the
-        next.
-        """
+        """Add output and return the finished pieces; one without newline is continued."""
         text = self.rest + data
         pieces = split_long(text, self._limit)
         self.rest = b"" if not pieces or pieces[-1].endswith(b"\n") else pieces.pop()
@@ -62,9 +60,7 @@ class PieceCounter:
         self._open: dict[str, tuple[str, int]] = {}  # by stream: the line's name, pieces so far
 
     def count(self, stream: str, *, last: bool) -> tuple[str, int]:
-        """Return the id of the piece's line and the piece's number from 1; ("", 0) for a whole
-        line.
-        """
+        """Return the long line's id and the piece's number from 1; ("", 0) for a whole line."""
         name, count = self._open.pop(stream, ("", 0))
         if last and not count:
             return "", 0

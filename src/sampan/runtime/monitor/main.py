@@ -221,9 +221,7 @@ class ContainerMonitor:
             self._abandon(control, request, "create", f"{type(error).__name__}: {error}")
 
     def _create(self, control: ControlChannel, request: Request) -> None:
-        """Create and start the container through the runtime, and answer the request when it
-        runs.
-        """
+        """Create and start the container in the runtime, and answer when it runs."""
         starter = ProcessLauncher(self.runtime, self.children, self.stdio, "init")
         moments = [time.monotonic_ns()]  # before and between the calls of the runtime, and after
 
@@ -283,9 +281,7 @@ class ContainerMonitor:
             self._end(*self._early_exit)
 
     def _end(self, code: int, exited_ns: int) -> None:
-        """Note the container's exit and drain its output; `_record` follows within
-        `OUTPUT_GRACE_S`.
-        """
+        """Note the exit and drain the output; `_record` follows within `OUTPUT_GRACE_S`."""
         self._state = "draining"
         self.loop.guard(self._oom.check)
         self._exit = {
@@ -363,9 +359,7 @@ class ContainerMonitor:
         self._quit_if_done()
 
     def _quit_if_done(self) -> None:
-        """End the loop if the container is gone and all clients are served, or if nobody will
-        launch it.
-        """
+        """End the loop when all is gone and served, or nobody will launch the container."""
         if self._state == "gone":
             done = not self.stdio.outlets and not self._execs
         else:

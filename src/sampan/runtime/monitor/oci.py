@@ -42,9 +42,7 @@ class ConsoleSocket:
         self.path = f"/proc/{os.getpid()}/cwd/{name}"
 
     def receive(self) -> int:
-        """Return the descriptor of the pty's master once the runtime has ended; -1 if it sent
-        none.
-        """
+        """Return the pty's master once the runtime has ended; -1 if it sent none."""
         try:
             fd, _ = self._listener._accept()  # type: ignore[attr-defined]  # noqa: SLF001 - no socket object
         except BlockingIOError:

@@ -109,9 +109,7 @@ class AttachedClient:
         self._changed(self)
 
     def _discard_input(self) -> None:
-        """Read and drop pending input: closing with it would reset the client before its last
-        bytes.
-        """
+        """Drop pending input, since closing with it would reset the client too early."""
         try:
             self._sock.shutdown(_socket.SHUT_RD)
             while self._sock.recv(CHUNK_BYTES):
@@ -210,9 +208,7 @@ class AttachedClient:
         self._changed(self)
 
     def _check_linger(self) -> None:
-        """Close the connection if the client has read nothing for `LINGER_S` since the output
-        ended.
-        """
+        """Close the connection if the client has read nothing for `LINGER_S`."""
         idle_s = time.monotonic() - self._progress
         if idle_s < LINGER_S:
             self._timer = self._loop.call_later(LINGER_S - idle_s, self._check_linger)

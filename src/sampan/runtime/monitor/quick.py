@@ -49,9 +49,7 @@ class QuickRuntime:
         return True
 
     def delete(self, container: str) -> bool:
-        """Remove an ended container's state and cgroup. Return False if `crun delete` has to do
-        it.
-        """
+        """Remove an ended container's state and cgroup; return False if crun has to."""
         if not self._root or not self._cgroup:
             return False
         state = f"{self._root}/{container}"

@@ -33,9 +33,7 @@ _NICE = 10
 
 
 class LogRotator:
-    """The rotation of one log. `expect` reports a compressing child's end; without it, call
-    `settle`.
-    """
+    """The rotation of one log. Without `expect`, which reports a child's end, call `settle`."""
 
     def __init__(
         self, path: str, *, max_files: int, compress: bool, expect: Expect | None = None
@@ -184,9 +182,7 @@ def hand_over(path: str) -> None:
 
 
 def _link(path: str, follower: str) -> None:
-    """Link the log into a follower's folder, unless that lags too far; remove a dead follower's
-    folder.
-    """
+    """Link the log into a follower's folder unless it lags too far; remove a dead one's."""
     import fcntl  # only with followers
 
     try:

@@ -131,9 +131,7 @@ class Stdio:
         self._update_input()
 
     def abort(self) -> str:
-        """Close all streams of a process that didn't start, and return the runtime's error
-        output.
-        """
+        """Close the streams of a process that didn't start; return the runtime's error."""
         self.close_child_ends()
         said = read_now(self._pipes[STDERR]) if STDERR in self._pipes else ""
         for pipe in self._pipes.values():
