@@ -30,7 +30,7 @@ from sampan.hub.stalls import StallWatch
 from sampan.lib import log as logs
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
-from sampan.lib.tasks import tasks_beside
+from sampan.lib.tasks import handle_signal, tasks_beside
 
 log = logging.getLogger("sampan.hub")
 
@@ -123,7 +123,7 @@ async def _serve(config: Config, listener: socket.socket, tls: ssl.SSLContext | 
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
+        handle_signal(number, stop.set)
     loop.set_default_executor(ThreadPoolExecutor(RESOLVERS))
     stalls = StallWatch()
     async with Hub(config) as hub:

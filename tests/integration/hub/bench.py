@@ -10,19 +10,15 @@ the pairs of hub/registry.
 """
 
 import argparse
-import hashlib
-import json
 import os
 import shutil
 import statistics
 import subprocess
 import sys
-import tarfile
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from io import BytesIO
 from pathlib import Path
 
 from isal import igzip
@@ -34,53 +30,12 @@ from integration.hub.hubs import Hub
 sys.path.insert(0, str(Path(__file__).parents[1] / "registry"))
 from registry_parts import Server
 
+from integration.hub.layouts import make_layout, make_tar
+
 LAYERS = 5
 PULLS = 3
 MEMORY = Path("/dev/shm")
-OCI = "application/vnd.oci.image"
 INSECURE = ("--insecure-policy",)
-
-
-def make_layout(folder: Path, size_bytes: int) -> None:
-    """An OCI layout with the image `1` of gzipped random layers."""
-    blobs = folder / "blobs/sha256"
-    blobs.mkdir(parents=True)
-
-    def keep(content: bytes, kind: str) -> dict:
-        name = hashlib.sha256(content).hexdigest()
-        (blobs / name).write_bytes(content)
-        return {
-            "mediaType": f"{OCI}.{kind}",
-            "digest": f"sha256:{name}",
-            "size": len(content),
-        }
-
-    layers, diff_ids = [], []
-    for number in range(LAYERS):
-        out = BytesIO()
-        with tarfile.open(fileobj=out, mode="w") as archive:
-            info = tarfile.TarInfo(f"file{number}")
-            info.size = size_bytes // LAYERS
-            archive.addfile(info, BytesIO(os.urandom(info.size)))
-        plain = out.getvalue()
-        diff_ids.append("sha256:" + hashlib.sha256(plain).hexdigest())
-        layers.append(keep(igzip.compress(plain, 1), "layer.v1.tar+gzip"))
-    config = {
-        "os": "linux",
-        "architecture": "amd64",
-        "config": {},
-        "rootfs": {"type": "layers", "diff_ids": diff_ids},
-    }
-    manifest = {
-        "schemaVersion": 2,
-        "mediaType": f"{OCI}.manifest.v1+json",
-        "config": keep(json.dumps(config).encode(), "config.v1+json"),
-        "layers": layers,
-    }
-    top = keep(json.dumps(manifest).encode(), "manifest.v1+json")
-    top["annotations"] = {"org.opencontainers.image.ref.name": "1"}
-    (folder / "index.json").write_text(json.dumps({"schemaVersion": 2, "manifests": [top]}))
-    (folder / "oci-layout").write_text('{"imageLayoutVersion":"1.0.0"}')
 
 
 def skopeo(source: str, target: str) -> None:
@@ -129,7 +84,9 @@ class Bench:
         order = list(self._servers) if number % 2 else list(reversed(self._servers))
         for client in clients:
             layout = self._home / "layout"
-            make_layout(layout, self._size_bytes)
+            size = self._size_bytes // LAYERS
+            tars = [make_tar(f"file{number}", os.urandom(size)) for number in range(LAYERS)]
+            make_layout(layout, *tars, gzip=lambda tar: igzip.compress(tar, 1))
             run: Callable[[list[str], Path, str], None] = getattr(self, f"_{client}")
             run(order, layout, f"bench/{client}{number}:1")
             shutil.rmtree(layout)

@@ -6,10 +6,10 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 
 from programs import program
+from unit.hub.running import wait_for_server
 
 
 class Postgresql:
@@ -47,11 +47,7 @@ class Postgresql:
                 cwd="/",
                 **self._identified(),
             )
-        deadline = time.monotonic() + 60
-        while not self._answers():
-            assert self._process.poll() is None, (self.home / "log").read_text()[-2000:]
-            assert time.monotonic() < deadline, "PostgreSQL doesn't answer"
-            time.sleep(0.05)
+        wait_for_server(self._process, self._answers, (self.home / "log").read_text)
 
     def _answers(self) -> bool:
         words = [self._programs / "pg_isready", "-q", "-h", self.home, "-U", "hub"]

@@ -10,11 +10,11 @@ import getpass
 import shlex
 import socket
 import subprocess
-import time
 from pathlib import Path
 from typing import Self
 
 from programs import program
+from unit.hub.running import wait_for_server
 
 
 class Sshd:
@@ -62,11 +62,7 @@ class Sshd:
             self.process = subprocess.Popen(
                 ["unshare", "--mount", "sh", "-c", own_run + run], stderr=log
             )
-        deadline = time.monotonic() + 60
-        while not self._answers():
-            assert self.process.poll() is None, (self.home / "log").read_text()
-            assert time.monotonic() < deadline, "sshd doesn't answer"
-            time.sleep(0.05)
+        wait_for_server(self.process, self._answers, (self.home / "log").read_text)
 
     def _answers(self) -> bool:
         try:

@@ -6,9 +6,10 @@ import time
 
 import pytest
 
-from integration.harness import BUSYBOX, Engine, docker_cli
+from integration.harness import BUSYBOX, Engine, busybox_rootfs, docker_cli
 from integration.hub.browser import Browser
 from integration.hub.hubs import SAMPAN, Hub, running_hub
+from integration.hub.layouts import make_layout
 
 PASSWORD = "ahoy-ahoy-7"
 
@@ -64,10 +65,8 @@ def _login(name: str, password: str) -> bytes:
 
 
 def test_skopeo_with_credentials(port, tmp_path):
-    from integration.harness import busybox_rootfs
-
     layout = tmp_path / "image"
-    _make_layout(layout, busybox_rootfs())
+    make_layout(layout, busybox_rootfs(), tag="v1")
     target = f"docker://{port.address}/alice/by-skopeo:v1"
     port.skopeo("copy", "--dest-tls-verify=false", "--dest-creds", f"alice:{PASSWORD}",
                 f"oci:{layout}:v1", target)  # fmt: skip
@@ -82,33 +81,6 @@ def test_skopeo_with_credentials(port, tmp_path):
     )  # fmt: skip
     assert refused.returncode != 0
     assert "denied" in refused.stderr or "unauthorized" in refused.stderr
-
-
-def _make_layout(home, layer: bytes) -> None:
-    """An OCI layout with one image of one layer."""
-    import hashlib
-
-    (home / "blobs/sha256").mkdir(parents=True)
-
-    def put(content: bytes, kind: str) -> dict:
-        digest = hashlib.sha256(content).hexdigest()
-        (home / "blobs/sha256" / digest).write_bytes(content)
-        return {"mediaType": kind, "digest": f"sha256:{digest}", "size": len(content)}
-
-    oci = "application/vnd.oci.image"
-    diff_id = "sha256:" + hashlib.sha256(layer).hexdigest()
-    config = {"os": "linux", "architecture": "amd64",
-              "rootfs": {"type": "layers", "diff_ids": [diff_id]}}  # fmt: skip
-    manifest = {
-        "schemaVersion": 2,
-        "mediaType": f"{oci}.manifest.v1+json",
-        "config": put(json.dumps(config).encode(), f"{oci}.config.v1+json"),
-        "layers": [put(layer, f"{oci}.layer.v1.tar")],
-    }
-    entry = put(json.dumps(manifest).encode(), f"{oci}.manifest.v1+json")
-    entry["annotations"] = {"org.opencontainers.image.ref.name": "v1"}
-    (home / "index.json").write_text(json.dumps({"schemaVersion": 2, "manifests": [entry]}))
-    (home / "oci-layout").write_text('{"imageLayoutVersion": "1.0.0"}')
 
 
 @pytest.mark.integration

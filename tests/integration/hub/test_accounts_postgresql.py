@@ -22,10 +22,9 @@ pytestmark = pytest.mark.integration
 @pytest.fixture(scope="module")
 def harbour(tmp_path_factory, postgresql):
     root = tmp_path_factory.mktemp("hub")
-    with WholeHub(root, database_url=postgresql.make_database()) as hub:
-        hub.user("root-admin", admin=True)
-        for name in ("alice", "bob", "eve", "edith", "max"):
-            hub.user(name)
+    with WholeHub(
+        root, "alice bob eve edith max", admin="root-admin", database_url=postgresql.make_database()
+    ) as hub:
         hub.database.write_now(_organise)
         yield hub
 

@@ -12,6 +12,7 @@ import pytest
 
 from integration.hub.receiver import Receiver
 from integration.hub.yard import Yard, git
+from unit.hub.running import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -108,10 +109,7 @@ def test_kill_9_loses_no_delivery_and_records_one_success(tmp_path, receiver):
         yard.hub.start()
         yard.push_tag("t1")
         yard.push_tag("t2")
-        deadline = time.monotonic() + 60
-        while sum(each["attempts"] > 0 for each in yard.deliveries()) < 3:
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
+        wait_until(lambda: sum(each["attempts"] > 0 for each in yard.deliveries()) >= 3)
         assert {each["state"] for each in yard.deliveries()} == {"pending"}
         yard.hub.stop(signal.SIGKILL)
         with closing(sqlite3.connect(yard.hub.root / "hub.db")) as database:
@@ -119,9 +117,7 @@ def test_kill_9_loses_no_delivery_and_records_one_success(tmp_path, receiver):
             database.commit()
         receiver.start()
         yard.hub.start()
-        while {each["state"] for each in yard.deliveries()} != {"delivered"}:
-            assert time.monotonic() < deadline + 25
-            time.sleep(0.2)
+        wait_until(lambda: {each["state"] for each in yard.deliveries()} == {"delivered"})
         yard.hub.stop(signal.SIGKILL)
         yard.hub.start()
         for each in yard.deliveries():

@@ -1,62 +1,21 @@
 """The registry driven by skopeo, and by the docker CLI through an engine of ours."""
 
 import hashlib
-import io
 import json
-import tarfile
 
 import pytest
 
 from integration.hub.hubs import Hub
+from integration.hub.layouts import make_layout, make_tar
 
 pytestmark = pytest.mark.integration
 
 MANIFEST = "application/vnd.oci.image.manifest.v1+json"
-CONFIG = "application/vnd.oci.image.config.v1+json"
-LAYER = "application/vnd.oci.image.layer.v1.tar"
-
-
-def make_layout(folder, *files: tuple[str, bytes]) -> None:
-    """An OCI layout with the image `1`, one layer for each file."""
-    blobs = folder / "blobs" / "sha256"
-    blobs.mkdir(parents=True)
-
-    def keep(content: bytes, media_type: str) -> dict:
-        name = hashlib.sha256(content).hexdigest()
-        (blobs / name).write_bytes(content)
-        return {"mediaType": media_type, "digest": f"sha256:{name}", "size": len(content)}
-
-    layers = [keep(_tar(name, content), LAYER) for name, content in files]
-    config = {
-        "os": "linux",
-        "architecture": "amd64",
-        "config": {},
-        "rootfs": {"type": "layers", "diff_ids": [layer["digest"] for layer in layers]},
-    }
-    manifest = {
-        "schemaVersion": 2,
-        "mediaType": MANIFEST,
-        "config": keep(json.dumps(config).encode(), CONFIG),
-        "layers": layers,
-    }
-    top = keep(json.dumps(manifest).encode(), MANIFEST)
-    top["annotations"] = {"org.opencontainers.image.ref.name": "1"}
-    (folder / "index.json").write_text(json.dumps({"schemaVersion": 2, "manifests": [top]}))
-    (folder / "oci-layout").write_text('{"imageLayoutVersion":"1.0.0"}')
-
-
-def _tar(name: str, content: bytes) -> bytes:
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as out:
-        info = tarfile.TarInfo(name)
-        info.size = len(content)
-        out.addfile(info, io.BytesIO(content))
-    return buffer.getvalue()
 
 
 def test_skopeo_pushes_inspects_copies_and_deletes(hub, tmp_path):
     layout = tmp_path / "layout"
-    make_layout(layout, ("a", b"a" * 3_000_000), ("b", b"b"))
+    make_layout(layout, make_tar("a", b"a" * 3_000_000), make_tar("b", b"b"))
     image = f"docker://{hub.address}/team/app"
     hub.skopeo("copy", "--dest-tls-verify=false", f"oci:{layout}:1", f"{image}:v1")
     seen = json.loads(hub.skopeo("inspect", "--tls-verify=false", f"{image}:v1"))
@@ -78,7 +37,7 @@ def test_skopeo_pushes_inspects_copies_and_deletes(hub, tmp_path):
 
 def test_skopeo_pulls_through_a_second_hub(hub, tmp_path):
     layout = tmp_path / "layout"
-    make_layout(layout, ("a", b"a"))
+    make_layout(layout, make_tar("a", b"a"))
     image = f"docker://{hub.address}/team/app:v1"
     hub.skopeo("copy", "--dest-tls-verify=false", f"oci:{layout}:1", image)
     (tmp_path / "near").mkdir()
@@ -97,7 +56,7 @@ def test_skopeo_pulls_through_a_second_hub(hub, tmp_path):
 
 def test_gc_command_beside_the_running_hub(hub, tmp_path):
     layout = tmp_path / "layout"
-    make_layout(layout, ("a", b"a"))
+    make_layout(layout, make_tar("a", b"a"))
     image = f"docker://{hub.address}/team/app:v1"
     hub.skopeo("copy", "--dest-tls-verify=false", f"oci:{layout}:1", image)
     said = hub.sampan("gc", "--dry-run")

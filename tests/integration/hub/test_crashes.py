@@ -1,6 +1,5 @@
 """kill -9 while clients push: what was acknowledged is there, uploads go on where they stood."""
 
-import hashlib
 import json
 import os
 import signal
@@ -8,15 +7,13 @@ import threading
 
 import pytest
 
+from unit.hub.running import digest_of
+
 pytestmark = pytest.mark.integration
 
 MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 CHUNK = 256 << 10
 CHUNKS = 12
-
-
-def digest_of(content: bytes) -> str:
-    return "sha256:" + hashlib.sha256(content).hexdigest()
 
 
 class Pusher(threading.Thread):

@@ -3,12 +3,11 @@
 import json
 import shutil
 import signal
-import time
 
 import pytest
 
 from integration.hub.hubs import Hub
-from unit.hub.running import MANIFEST, digest_of
+from unit.hub.running import MANIFEST, digest_of, wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -48,10 +47,7 @@ def hubs(tmp_path, postgresql, bucket):
 
 
 def wait_for_jobs(hub: Hub) -> None:
-    deadline = time.monotonic() + 25
-    while "this hub does the jobs" not in hub.log.read_text():
-        assert time.monotonic() < deadline, hub.log.read_text()[-2000:]
-        time.sleep(0.1)
+    wait_until(lambda: "this hub does the jobs" in hub.log.read_text(), hub.log.read_text)
 
 
 def test_an_upload_goes_from_hub_to_hub(hubs, bucket):

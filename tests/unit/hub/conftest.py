@@ -9,10 +9,9 @@ from unit.hub.whole import WholeHub
 
 @pytest.fixture(scope="module")
 def harbour(tmp_path_factory):
-    with WholeHub(tmp_path_factory.mktemp("hub")) as hub:
-        hub.user("root-admin", admin=True)
-        for name in ("alice", "bob", "eve", "edith", "max"):
-            hub.user(name)
+    with WholeHub(
+        tmp_path_factory.mktemp("hub"), "alice bob eve edith max", admin="root-admin"
+    ) as hub:
         hub.database.write_now(_organise)
         yield hub
 

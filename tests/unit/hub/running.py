@@ -65,7 +65,47 @@ class Answer:
         return self.json["errors"][0]["code"]
 
 
-class RunningRegistry:
+class HubThread:
+    """Runs the subclass's `_serve` on a thread of its own for the time of a `with`."""
+
+    def call(self, method: str, path: str, body: bytes | None = None, **headers) -> Answer:
+        """Header names are written with underscores."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
+        try:
+            named = {name.replace("_", "-"): value for name, value in headers.items()}
+            connection.request(method, path, body=body, headers=named)
+            answer = connection.getresponse()
+            return Answer(answer.status, answer.headers, answer.read())
+        finally:
+            connection.close()
+
+    def __enter__(self):
+        self._ready = threading.Event()
+        self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()))
+        self._thread.start()
+        assert self._ready.wait(60)
+        return self
+
+    def __exit__(self, *_):
+        self.loop.call_soon_threadsafe(self._stop.set)
+        self._thread.join()
+
+    def run(self, coroutine):
+        """Run the coroutine on the hub's loop and return its result."""
+        return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(60)
+
+    async def _listen(self, application) -> None:
+        self.loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
+        runner = web.AppRunner(application, access_log=None, auto_decompress=False)
+        await runner.setup()
+        await web.TCPSite(runner, "127.0.0.1", 0).start()
+        self.port = runner.addresses[0][1]
+        self._ready.set()
+        await self._stop.wait()
+        await runner.cleanup()
+
+
+class RunningRegistry(HubThread):
     """The registry alone: database, storage, endpoints; access as given."""
 
     def __init__(
@@ -88,21 +128,12 @@ class RunningRegistry:
         self.storage = storage or FilesystemDriver(root)
         self.sweep = SweepLock(root / "sweep.lock")
         self._access = access or AllowAll()
-        self._ready = threading.Event()
-        self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()))
-
-    def __enter__(self):
-        self._thread.start()
-        assert self._ready.wait(60)
-        return self
 
     def __exit__(self, *_):
-        self._loop.call_soon_threadsafe(self._stop.set)
-        self._thread.join()
+        super().__exit__()
         self.database.close()
 
     async def _serve(self) -> None:
-        self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         self.pulls = PullCounts(self.database)
         self.uploads = BlobUploads(
             database=self.database, staging=self.staging, workers=self.workers
@@ -129,14 +160,7 @@ class RunningRegistry:
         )
         application = web.Application()
         Registry(parts).add_to(application)
-        runner = web.AppRunner(application, access_log=None, auto_decompress=False)
-        await runner.setup()
-        site = web.TCPSite(runner, "127.0.0.1", 0)
-        await site.start()
-        self.port = runner.addresses[0][1]
-        self._ready.set()
-        await self._stop.wait()
-        await runner.cleanup()
+        await self._listen(application)
 
     def collector(self, clock_ns, **ages) -> GarbageCollector:
         wanted = {"lease_s": LEASE_S, "untagged_s": LEASE_S, "upload_s": LEASE_S} | ages
@@ -148,17 +172,6 @@ class RunningRegistry:
             ages=Ages(**wanted),
             clock_ns=clock_ns,
         )
-
-    def call(self, method: str, path: str, body: bytes | None = None, **headers) -> Answer:
-        """Header names are written with underscores."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
-        try:
-            named = {name.replace("_", "-"): value for name, value in headers.items()}
-            connection.request(method, path, body=body, headers=named)
-            answer = connection.getresponse()
-            return Answer(answer.status, answer.headers, answer.read())
-        finally:
-            connection.close()
 
     def start(self, name: str = "team/app") -> str:
         return self.call("POST", f"/v2/{name}/blobs/uploads/").headers["Location"]
@@ -203,10 +216,35 @@ def descriptor(content: bytes, media_type: str) -> dict:
     return {"mediaType": media_type, "digest": digest_of(content), "size": len(content)}
 
 
-def wait_until(condition, complaint="it didn't happen"):
+def wait_until(condition, complain=lambda: "it didn't happen", seconds=60):
     """Return the condition's first true value."""
-    deadline = time.monotonic() + 60
+    deadline = time.monotonic() + seconds
     while not (found := condition()):
-        assert time.monotonic() < deadline, complaint
-        time.sleep(0.02)
+        assert time.monotonic() < deadline, complain()
+        time.sleep(0.05)
     return found
+
+
+def wait_for_server(process, answers, read_log) -> None:
+    """Wait until the server answers; fail at once if its process ends."""
+    wait_until(lambda: process.poll() is not None or answers(), read_log)
+    assert process.poll() is None, read_log()
+
+
+@dataclass
+class Clock:
+    now_s: float = 1000.0
+
+    def __call__(self) -> float:
+        return self.now_s
+
+
+class Interrupted(FilesystemDriver):
+    """`before` and `after` run around each put."""
+
+    before = after = staticmethod(lambda: None)
+
+    def put(self, digest, staged):
+        self.before()
+        super().put(digest, staged)
+        self.after()

@@ -1,11 +1,11 @@
 """Health and figures: who may see them, and that they count."""
 
-import asyncio
 import re
 
 from sqlalchemy import select
 
 from sampan.hub.db.schema import audit_log
+from unit.hub.running import RunningRegistry, shown_repository
 from unit.hub.whole import Tool, WholeHub, basic
 
 
@@ -39,15 +39,13 @@ def test_without_accounts(tmp_path):
 
 
 def test_pulls_of_private_images_are_in_the_audit_log(tmp_path):
-    from unit.hub.running import RunningRegistry, shown_repository
-
     with RunningRegistry(tmp_path) as hub:
         hub.database.write_now(lambda c: shown_repository(c, "a/secret", is_private=True))
         for name in ("a/secret", "a/open"):
             hub.push_image("1", name=name)
             for _ in range(2):
                 hub.call("GET", f"/v2/{name}/manifests/1")
-        asyncio.run_coroutine_threadsafe(hub.pulls.flush(), hub._loop).result(60)
+        hub.run(hub.pulls.flush())
         pulled = select(audit_log.c.name, audit_log.c.data).where(audit_log.c.action == "repo.pull")
         rows = hub.database.read_now(lambda c: c.execute(pulled).all())
         assert rows == [("a/secret", '{"reference":"1","times":"2"}')]

@@ -15,8 +15,7 @@ from unit.hub.whole import PASSWORD, Visitor, WholeHub
 @pytest.fixture(scope="module")
 def hub(tmp_path_factory):
     url = "http://example.org/images"
-    with WholeHub(tmp_path_factory.mktemp("hub"), public_url=url) as running:
-        running.user("alice")
+    with WholeHub(tmp_path_factory.mktemp("hub"), "alice", public_url=url) as running:
         running.push("alice/app", "1", who="alice")
         yield running
 

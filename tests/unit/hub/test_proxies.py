@@ -75,8 +75,7 @@ def few(monkeypatch):
 
 @pytest.fixture
 def proxied(tmp_path):
-    with WholeHub(tmp_path, trusted_proxies=("127.0.0.0/8",)) as hub:
-        hub.user("alice")
+    with WholeHub(tmp_path, "alice", trusted_proxies=("127.0.0.0/8",)) as hub:
         yield hub
 
 
@@ -93,8 +92,7 @@ def test_failed_logins_count_for_the_caller_s_address(proxied, few):
 
 
 def test_without_the_setting_nobody_is_believed(tmp_path, few):
-    with WholeHub(tmp_path) as hub:
-        hub.user("alice")
+    with WholeHub(tmp_path, "alice") as hub:
         for number in range(FREE):
             _fail(hub, number, f"198.51.100.{number}")
         assert _fail(hub, "x", "198.51.100.200") == 429

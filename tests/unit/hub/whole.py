@@ -1,22 +1,19 @@
 """The whole hub in this process, with accounts; tools and browsers as plain HTTP clients of it."""
 
-import asyncio
 import base64
-import http.client
 import json
 import re
-import threading
 from http.cookies import SimpleCookie
 from pathlib import Path
 from urllib.parse import urlencode
 
-from aiohttp import web
 from argon2 import PasswordHasher
 
+from sampan.hub.accounts import users
 from sampan.hub.accounts.passwords import Passwords
 from sampan.hub.config import Config
 from sampan.hub.wiring import Hub
-from unit.hub.running import CONFIG, LAYER, MANIFEST, Answer, descriptor, digest_of
+from unit.hub.running import CONFIG, LAYER, MANIFEST, Answer, HubThread, descriptor, digest_of
 
 PASSWORD = "ahoy-ahoy-7"
 # what a password costs is for the tests of passwords alone
@@ -27,41 +24,26 @@ def basic(name: str, secret: str = PASSWORD) -> str:
     return "Basic " + base64.b64encode(f"{name}:{secret}".encode()).decode()
 
 
-class WholeHub:
-    """Served on a thread of its own. `database`, `services` are the hub's."""
+class WholeHub(HubThread):
+    """A hub with the accounts named in `users` and an administrator `admin`, if given."""
 
-    def __init__(self, root: Path, **settings) -> None:
+    def __init__(self, root: Path, users: str = "", admin: str = "", **settings) -> None:
+        self.root, self._users, self._admin = root, users, admin
         self._config = Config(root=root, gc_interval_s=0, **settings)
-        self._ready = threading.Event()
-        self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()))
 
     def __enter__(self):
-        self._thread.start()
-        assert self._ready.wait(60)
+        super().__enter__()
+        for name in f"{self._admin} {self._users}".split():
+            self.user(name, admin=name == self._admin)
         return self
 
-    def __exit__(self, *_):
-        self._loop.call_soon_threadsafe(self._stop.set)
-        self._thread.join()
-
     async def _serve(self) -> None:
-        self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         async with Hub(self._config) as hub:
             await hub.complete()
             self.faces = hub.faces
             if hub.faces:
                 Passwords.__init__(self.services.passwords, CHEAP)
-            runner = web.AppRunner(hub.application, access_log=None, auto_decompress=False)
-            await runner.setup()
-            await web.TCPSite(runner, "127.0.0.1", 0).start()
-            self.port = runner.addresses[0][1]
-            self._ready.set()
-            await self._stop.wait()
-            await runner.cleanup()
-
-    @property
-    def loop(self) -> asyncio.AbstractEventLoop:
-        return self._loop
+            await self._listen(hub.application)
 
     @property
     def services(self):
@@ -71,20 +53,7 @@ class WholeHub:
     def database(self):
         return self.services.database
 
-    def call(self, method: str, path: str, body: bytes | None = None, **headers) -> Answer:
-        """Header names are written with underscores."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
-        try:
-            named = {name.replace("_", "-"): value for name, value in headers.items()}
-            connection.request(method, path, body=body, headers=named)
-            answer = connection.getresponse()
-            return Answer(answer.status, answer.headers, answer.read())
-        finally:
-            connection.close()
-
     def user(self, name: str, *, admin: bool = False) -> None:
-        from sampan.hub.accounts import users
-
         hashed = self.services.passwords.hash(PASSWORD)
         self.database.write_now(
             lambda connection: users.create(connection, name, password_hash=hashed, is_admin=admin)
@@ -147,8 +116,7 @@ class Visitor:
     def __init__(self, hub: WholeHub, name: str = "") -> None:
         self.hub, self.cookies, self.page, self.path = hub, {}, "", "/"
         if name:
-            self.open("/login")
-            self.send("/login", name=name, password=PASSWORD)
+            self.submit("/login", name=name, password=PASSWORD)
             assert "sampan_session" in self.cookies
 
     def _call(self, method: str, path: str, body: bytes | None = None, **headers) -> Answer:
@@ -180,3 +148,8 @@ class Visitor:
         if follow and answer.status == 303:
             return self.open(answer.headers["Location"])
         return answer
+
+    def submit(self, path: str, /, **fields) -> Answer:
+        """Open the page and post its form, which has the same path."""
+        self.open(path)
+        return self.send(path, **fields)

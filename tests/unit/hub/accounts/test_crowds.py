@@ -13,9 +13,7 @@ from unit.hub.whole import PASSWORD, WholeHub, basic
 
 @pytest.fixture(scope="module")
 def hub(tmp_path_factory):
-    with WholeHub(tmp_path_factory.mktemp("hub")) as running:
-        running.user("alice")
-        running.user("bob")
+    with WholeHub(tmp_path_factory.mktemp("hub"), "alice bob") as running:
         yield running
 
 

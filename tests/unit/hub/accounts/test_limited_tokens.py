@@ -106,14 +106,16 @@ def test_a_person_s_token_for_one_repository(harbour, yard):
 
 def test_on_pages_and_by_command_line(harbour, yard, capsys):
     alice = Visitor(harbour, "alice")
-    alice.open("/u/yard/tokens")
-    alice.send("/u/yard/tokens", label="Server", repositories="boat", scope="repo:read", life="30")
+    alice.submit(
+        "/u/yard/tokens", label="Server", repositories="boat", scope="repo:read", life="30"
+    )
     assert "smp_oat_" in alice.page
     assert "yard/boat" in alice.page
     assert alice.send("/u/yard/tokens", label="", life="30").status == 400
     assert Visitor(harbour, "edith").open("/u/yard/tokens").status == 403
-    alice.open("/settings/tokens")
-    alice.send("/settings/tokens", label="y", repositories="alice/*", scope="repo:read", life="30")
+    alice.submit(
+        "/settings/tokens", label="y", repositories="alice/*", scope="repo:read", life="30"
+    )
     assert "alice/*" in alice.page
     root = ["--root", harbour.services.root_path]
     assert organisation_entry(["token", *root, "--push", "--repository", "oar", "yard", "CI"]) == 0

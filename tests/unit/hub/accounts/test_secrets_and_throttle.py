@@ -17,6 +17,7 @@ from sampan.hub.accounts.throttle import (
     Throttle,
     TooManyAttempts,
 )
+from unit.hub.running import Clock
 
 CHEAP = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1)
 
@@ -94,15 +95,8 @@ def test_good_password() -> None:
     assert names.check_password("secret99", name="alice") == "secret99"
 
 
-class _Clock:
-    now_s = 1000.0
-
-    def __call__(self) -> float:
-        return self.now_s
-
-
-def _throttle() -> tuple[Throttle, _Clock]:
-    clock = _Clock()
+def _throttle() -> tuple[Throttle, Clock]:
+    clock = Clock()
     return Throttle(clock=clock), clock
 
 

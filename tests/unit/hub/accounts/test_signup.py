@@ -8,20 +8,14 @@ import pytest
 
 from sampan.hub.accounts.signup import SignUps, TooManySignUps
 from sampan.hub.accounts.throttle import make_address_key
+from unit.hub.running import Clock
 from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub, basic
 
 SAMPAN = Path(sys.executable).with_name("sampan")
 
 
-class _Clock:
-    now_s = 1000.0
-
-    def __call__(self):
-        return self.now_s
-
-
 def test_accounts_of_one_address_are_counted_for_an_hour():
-    clock = _Clock()
+    clock = Clock()
     sign_ups = SignUps("open", per_hour=3, clock=clock)
     for _ in range(3):
         sign_ups.count("203.0.113.5")
@@ -48,12 +42,10 @@ def test_a_form_sent_too_often_is_told_to_wait(tmp_path):
     with WholeHub(tmp_path, sign_ups_per_hour=2) as hub:
         for name in ("carol", "dave"):
             visitor = Visitor(hub)
-            visitor.open("/signup")
-            assert visitor.send("/signup", name=name, password="short").status == 400
+            assert visitor.submit("/signup", name=name, password="short").status == 400
             assert visitor.send("/signup", name=name, password=PASSWORD).status == 200
         visitor = Visitor(hub)
-        visitor.open("/signup")
-        refused = visitor.send("/signup", name="erin", password=PASSWORD)
+        refused = visitor.submit("/signup", name="erin", password=PASSWORD)
         assert refused.status == 429
         assert int(refused.headers["Retry-After"]) > 3000
         assert hub.call("GET", "/v2/users/erin").status == 404
@@ -62,12 +54,10 @@ def test_a_form_sent_too_often_is_told_to_wait(tmp_path):
 def test_an_administrator_switches_new_accounts_on(tmp_path):
     with WholeHub(tmp_path, sign_up="approval") as hub:
         captain = Visitor(hub)
-        captain.open("/signup")
-        captain.send("/signup", name="captain", password=PASSWORD)
+        captain.submit("/signup", name="captain", password=PASSWORD)
         assert captain.open("/admin/users").status == 200, "the first account needs no approval"
         mate = Visitor(hub)
-        mate.open("/signup")
-        mate.send("/signup", name="mate", password=PASSWORD)
+        mate.submit("/signup", name="mate", password=PASSWORD)
         assert "An administrator has to switch it on" in mate.page
         assert "sampan_session" not in mate.cookies
         assert hub.call("GET", "/token", Authorization=basic("mate")).status == 401
@@ -77,9 +67,9 @@ def test_an_administrator_switches_new_accounts_on(tmp_path):
 
 @pytest.fixture
 def small(tmp_path):
-    with WholeHub(tmp_path, private_repositories_per_account=1, account_quota=5_000_000) as hub:
-        hub.user("alice")
-        hub.user("eve")
+    with WholeHub(
+        tmp_path, "alice eve", private_repositories_per_account=1, account_quota=5_000_000
+    ) as hub:
         yield hub
 
 
@@ -100,16 +90,14 @@ def test_one_private_repository_on_the_plan(small):
     visitor.open("/r/alice/open/settings")
     assert visitor.send("/r/alice/open/visibility", visibility="private").status == 409
     assert "At most one private repository" in visitor.page.replace("at most", "At most")
-    visitor.open("/new")
-    assert visitor.send("/new", name="three", visibility="private").status == 400
+    assert visitor.submit("/new", name="three", visibility="private").status == 400
     assert alice.call("PATCH", path + "one/privacy", is_private=False).status == 200
     assert alice.call("PATCH", path + "open/privacy", is_private=True).status == 200
 
 
 def test_a_push_never_makes_a_public_one_instead(small):
     visitor = Visitor(small, "alice")
-    visitor.open("/settings")
-    visitor.send("/settings", visibility="private")
+    visitor.submit("/settings", visibility="private")
     small.push("alice/one", "1", who="alice")
     header = small.token("repository:alice/two:pull,push", who="alice")
     answer = small.call("POST", "/v2/alice/two/blobs/uploads/", Authorization=header)

@@ -11,8 +11,7 @@ from unit.hub.whole import PASSWORD, Tool, WholeHub, basic
 
 @pytest.fixture
 def hub(tmp_path):
-    with WholeHub(tmp_path) as found:
-        found.user("dan")
+    with WholeHub(tmp_path, "dan") as found:
         yield found
 
 

@@ -18,21 +18,15 @@ from sampan.hub.accounts.signing import (
     Signer,
     load_key,
 )
+from unit.hub.running import Clock
 
 GRANT = Grant("repository", "alice/app", ("pull", "push"))
 NOW_S = 1_800_000_000
 
 
-class _Clock:
-    now_s: float = NOW_S
-
-    def __call__(self) -> float:
-        return self.now_s
-
-
 @pytest.fixture
-def clock() -> _Clock:
-    return _Clock()
+def clock() -> Clock:
+    return Clock(NOW_S)
 
 
 @pytest.fixture
@@ -41,7 +35,7 @@ def key() -> Ed25519PrivateKey:
 
 
 @pytest.fixture
-def signer(key: Ed25519PrivateKey, clock: _Clock) -> Signer:
+def signer(key: Ed25519PrivateKey, clock: Clock) -> Signer:
     return Signer(key, clock=clock)
 
 
@@ -106,7 +100,7 @@ def test_tokens_of_one_kind_are_no_tokens_of_another(signer: Signer) -> None:
                 check(token)
 
 
-def test_times(signer: Signer, clock: _Clock) -> None:
+def test_times(signer: Signer, clock: Clock) -> None:
     token = signer.registry_token("alice", "hub", [GRANT])
     api = signer.api_token("alice", scope=None, stamp="")
     clock.now_s = NOW_S + REGISTRY_LIFE_S - 1

@@ -64,8 +64,7 @@ def test_actions_are_listed_and_strangers_see_nothing(harbour, alice):
 
 def test_sign_ins_and_failed_ones(harbour, capsys):
     visitor = Visitor(harbour)
-    visitor.open("/login")
-    visitor.send("/login", name="bob", password="wrong-one")
+    visitor.submit("/login", name="bob", password="wrong-one")
     visitor.send("/login", name="bob", password=PASSWORD)
     docker = harbour.call("GET", "/token?service=sampan-hub", Authorization=basic("bob"))
     assert docker.status == 200

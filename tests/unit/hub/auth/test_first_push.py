@@ -77,8 +77,7 @@ def test_nor_does_it_keep_an_account_from_being_removed(harbour):
 
 
 def test_images_whose_tag_was_moved_are_shown_and_make_room(tmp_path):
-    with WholeHub(tmp_path, account_quota=50_000) as hub:
-        hub.user("alice")
+    with WholeHub(tmp_path, "alice", account_quota=50_000) as hub:
         for _ in range(2):
             hub.push("alice/app", "latest", who="alice", layer=os.urandom(20_000))
         visitor = Visitor(hub, "alice")
@@ -91,8 +90,7 @@ def test_images_whose_tag_was_moved_are_shown_and_make_room(tmp_path):
 
 
 def test_a_tag_deleted_by_the_api_makes_room_under_a_quota(tmp_path):
-    with WholeHub(tmp_path, account_quota=30_000) as hub:
-        hub.user("alice")
+    with WholeHub(tmp_path, "alice", account_quota=30_000) as hub:
         hub.push("alice/app", "1", who="alice", layer=os.urandom(20_000))
         assert Tool(hub, "alice").call("DELETE", "/v2/repositories/alice/app/tags/1").status == 204
         hub.push("alice/app", "2", who="alice", layer=os.urandom(20_000))

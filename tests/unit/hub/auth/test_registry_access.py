@@ -1,9 +1,12 @@
 """Docker's token flow end to end: what each caller's token opens, and what it never does."""
 
 import itertools
+from urllib.parse import urlencode
 
 import jwt
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from sqlalchemy import update
 
 from sampan.hub.accounts import access_tokens, teams, users
 from sampan.hub.accounts.organisations import get as get_organisation
@@ -13,7 +16,11 @@ from sampan.hub.accounts.repository_access import (
     find_repository,
     read_standing,
 )
+from sampan.hub.accounts.schema import access_tokens as table
+from sampan.hub.accounts.scopes import Grant
+from sampan.hub.accounts.signing import Signer
 from sampan.hub.accounts.users import NOBODY, Principal
+from sampan.hub.db.schema import repositories
 from unit.hub.whole import basic
 
 LAYER = b"a layer that only this repository has"
@@ -28,10 +35,6 @@ def port(harbour):
         found[name] = hub.push(name, "v1", who="alice", layer=LAYER + name.encode())
 
     def share(connection):
-        from sqlalchemy import update
-
-        from sampan.hub.db.schema import repositories
-
         for namespace in ("alice", "yard"):
             repository = find_repository(connection, namespace, "secret")
             connection.execute(
@@ -246,10 +249,6 @@ def _revoked(port, change):
 @pytest.mark.parametrize("way", ["switched off", "removed", "expired", "somebody else's name"])
 def test_a_dead_access_token_opens_nothing(port, way):
     def change(connection, bob, token):
-        from sqlalchemy import update
-
-        from sampan.hub.accounts.schema import access_tokens as table
-
         if way == "switched off":
             access_tokens.edit(connection, bob.id, token.id, is_active=False)
         elif way == "removed":
@@ -277,11 +276,6 @@ def test_wrong_credentials_never_become_anonymous(port):
 
 
 def test_foreign_and_broken_tokens(port, tmp_path):
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
-    from sampan.hub.accounts.scopes import Grant
-    from sampan.hub.accounts.signing import Signer
-
     grant = Grant("repository", "alice/secret", ("pull",))
     signer = port.services.signer
     foreign = Signer(Ed25519PrivateKey.generate())
@@ -324,8 +318,6 @@ def test_the_challenge_names_the_token_server(port):
 
 
 def _post(port, **fields):
-    from urllib.parse import urlencode
-
     kind = "application/x-www-form-urlencoded"
     return port.call("POST", "/token", urlencode(fields).encode(), Content_Type=kind)
 

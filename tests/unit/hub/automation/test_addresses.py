@@ -2,8 +2,10 @@
 
 import asyncio
 import ipaddress
+import ssl
 
 import pytest
+import trustme
 from aiohttp import web
 
 from sampan.hub.automation.addresses import AddressGuard, AddressRefused
@@ -205,10 +207,6 @@ def test_answers_are_bounded_in_size_and_time():
 
 
 def test_certificates_are_checked_for_the_name(tmp_path):
-    import ssl
-
-    import trustme
-
     async def run():
         authority = trustme.CA()
         server = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)

@@ -5,15 +5,16 @@ import hmac
 import http.client
 import json
 import re
-import time
 
 import pytest
 
 from integration.hub.receiver import Receiver
 from sampan.hub.accounts import teams, users
 from sampan.hub.accounts.permissions import Role
+from sampan.hub.accounts.repository_access import find_repository
 from sampan.hub.automation.builds import queue
 from sampan.hub.automation.builds.queue import BuildStatus
+from unit.hub.running import wait_until
 from unit.hub.whole import Tool, Visitor, WholeHub
 
 RULE = {"type-0": "branch", "source-0": "main", "tag-0": "latest", "autobuild-0": "yes"}
@@ -22,10 +23,7 @@ RULE = {"type-0": "branch", "source-0": "main", "tag-0": "latest", "autobuild-0"
 @pytest.fixture(scope="module")
 def yard(tmp_path_factory):
     root = tmp_path_factory.mktemp("hub")
-    with WholeHub(root, webhook_allow=("127.0.0.1/32",)) as hub:
-        hub.root = root
-        for name in ("alice", "wendy", "eve"):
-            hub.user(name)
+    with WholeHub(root, "alice wendy eve", webhook_allow=("127.0.0.1/32",)) as hub:
         hub.push("alice/app", "1.0", who="alice")
         hub.push("alice/built", "1.0", who="alice")
         hub.database.write_now(_let_wendy_push)
@@ -33,28 +31,17 @@ def yard(tmp_path_factory):
 
 
 def _let_wendy_push(connection):
-    from sampan.hub.accounts.repository_access import find_repository
-
     for name in ("app", "built"):
         found = find_repository(connection, "alice", name)
         wendy = users.get(connection, "wendy")
         teams.set_collaborator(connection, found.id, wendy, Role.WRITE)
 
 
-def eventually(condition):
-    deadline = time.monotonic() + 60
-    while not (found := condition()):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-    return found
-
-
 def test_a_webhook_by_the_pages(yard):
     alice, base = Visitor(yard, "alice"), "/r/alice/app/webhooks"
     alice.open("/r/alice/app")
     assert 'href="/r/alice/app/webhooks"' in alice.page
-    alice.open(base)
-    assert alice.send(base, name="ci", url="ftp://x").status == 400
+    assert alice.submit(base, name="ci", url="ftp://x").status == 400
     assert "must begin with https://" in alice.page
     with Receiver() as receiver:
         answer = alice.send(base, name="ci", url=receiver.url)
@@ -71,7 +58,7 @@ def test_a_webhook_by_the_pages(yard):
         assert headers["X-Hub-Event"] == "test"
         proof = hmac.new(secret.encode(), body, hashlib.sha256).hexdigest()
         assert headers["X-Hub-Signature-256"] == f"sha256={proof}"
-        eventually(lambda: alice.open(alice.path) and "HTTP 200" in alice.page)
+        wait_until(lambda: alice.open(alice.path) and "HTTP 200" in alice.page)
         assert "thanks" in alice.page
         assert headers["X-Hub-Delivery"] in alice.page
         # a push, and its replay
@@ -126,7 +113,7 @@ def test_a_webhook_by_the_api(yard):
         sent = alice.call("POST", f"{one}/test")
         assert sent.status == 202
         delivery = f"{one}/deliveries/{sent.json['id']}"
-        found = eventually(
+        found = wait_until(
             lambda: (seen := alice.call("GET", delivery).json)["state"] == "delivered" and seen
         )
         assert found["payload"]["push_data"]["tag"] == "test"
@@ -139,15 +126,14 @@ def test_a_webhook_by_the_api(yard):
 
 
 def test_a_webhook_to_this_machine_is_refused_where_no_network_is_open(tmp_path):
-    with WholeHub(tmp_path) as hub, Receiver() as receiver:
-        hub.user("alice")
+    with WholeHub(tmp_path, "alice") as hub, Receiver() as receiver:
         hub.push("alice/app", "1", who="alice")
         alice, base = Tool(hub, "alice"), "/v2/repositories/alice/app/webhook_pipeline"
         targets = [{"name": "x", "hook_url": receiver.url}]
         assert alice.call("POST", base, name="x", webhooks=targets).status == 201
         sent = alice.call("POST", f"{base}/x/test").json["id"]
         path = f"{base}/x/deliveries/{sent}"
-        found = eventually(
+        found = wait_until(
             lambda: (
                 (seen := alice.call("GET", path).json)["history"][:1]
                 and seen["history"][0]["error"]
@@ -248,8 +234,7 @@ def test_who_loses_the_right_sees_no_more_of_a_log(yard, loss):
     alice, base = build_settings(yard)
     alice.open(f"{base}/settings")
     alice.send(f"{base}/settings/rules", **RULE)
-    alice.open("/r/alice/built/collaborators")
-    alice.send("/r/alice/built/collaborators", name="eve", role="admin")
+    alice.submit("/r/alice/built/collaborators", name="eve", role="admin")
     alice.open(base)
     started = alice.send(f"{base}/start", kind="branch", ref="main", follow=False)
     page = started.headers["Location"].partition("?")[0]
@@ -265,8 +250,7 @@ def test_who_loses_the_right_sees_no_more_of_a_log(yard, loss):
     while b"Step 1" not in seen:
         seen += answer.read1()
     if loss == "role":
-        alice.open("/r/alice/built/collaborators")
-        alice.send("/r/alice/built/collaborators", name="eve", role="none")
+        alice.submit("/r/alice/built/collaborators", name="eve", role="none")
     else:
         eve.open("/")
         eve.send("/logout")

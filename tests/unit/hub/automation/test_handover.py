@@ -21,10 +21,7 @@ HOOK = "https://ci.example.org/deploy"
 @pytest.fixture
 def yard(tmp_path):
     """olga owns crew, eddy is its editor; both are for its shop."""
-    with WholeHub(tmp_path) as hub:
-        hub.user("admiral", admin=True)
-        for name in ("olga", "eddy"):
-            hub.user(name)
+    with WholeHub(tmp_path, "olga eddy", admin="admiral") as hub:
 
         def work(connection):
             made = organisations.create(connection, "crew", owner=users.get(connection, "olga"))
@@ -61,8 +58,7 @@ def press(visitor, path, **button):
 def test_builds_of_an_editor_are_taken_over_at_the_removal(yard):
     set_up(yard, "eddy")
     olga = Visitor(yard, "olga")
-    olga.open("/u/crew/members")
-    olga.send("/u/crew/members", member="eddy", role="none")
+    olga.submit("/u/crew/members", member="eddy", role="none")
     assert SOURCE in olga.page
     assert HOOK not in olga.page, "the webhook is the organisation's already"
     assert tell(yard).status == 202, "nothing is done before the answer"
@@ -75,8 +71,7 @@ def test_builds_of_an_editor_are_taken_over_at_the_removal(yard):
 def test_builds_stop_if_the_owner_says_so(yard):
     set_up(yard, "eddy")
     olga = Visitor(yard, "olga")
-    olga.open("/u/crew/members")
-    olga.send("/u/crew/members", member="eddy", role="member")
+    olga.submit("/u/crew/members", member="eddy", role="member")
     assert "Change the role of eddy?" in olga.page
     press(olga, "/u/crew/members", automation="leave")
     assert tell(yard).status == 403
@@ -87,8 +82,7 @@ def test_what_an_owner_set_up_is_no_question(yard):
     yard.user("otto")
     Tool(yard, "olga").call("PUT", "/v2/orgs/crew/members/otto", role="owner")
     otto = Visitor(yard, "otto")
-    otto.open("/u/crew/members")
-    otto.send("/u/crew/members", member="olga", role="none")
+    otto.submit("/u/crew/members", member="olga", role="none")
     assert "/u/olga" not in otto.page
     assert tell(yard).status == 202
 
@@ -100,8 +94,7 @@ def test_tokens_that_an_owner_made_are_shown_at_the_removal(yard):
     resources = [{"type": "TYPE_REPO", "path": "crew/*", "scopes": ["scope-image-pull"]}]
     made = olga.call("POST", "/v2/orgs/crew/access-tokens", label="CI", resources=resources)
     assert made.status == 201, made.body
-    otto.open("/u/crew/members")
-    otto.send("/u/crew/members", member="olga", role="none")
+    otto.submit("/u/crew/members", member="olga", role="none")
     assert "crew: CI" in otto.page
     press(otto, "/u/crew/members", automation="leave")
     assert "/u/olga" not in otto.page

@@ -1,7 +1,6 @@
 """Sources that try to lead git somewhere else than where the hub has looked."""
 
 import asyncio
-import subprocess
 
 import pytest
 
@@ -11,14 +10,9 @@ from sampan.hub.automation.builds.remotes import BadGitUrl, parse_remote
 from sampan.hub.automation.builds.rules import SourceRef
 from sampan.lib.git import Git, GitFailed
 from sampan.lib.workers import Workers
+from unit.hub.automation.local_git import git
 
 MAIN = SourceRef("branch", "main")
-
-
-def git(folder, *words):
-    settings = ("-c", "user.name=t", "-c", "user.email=t@e", "-c", "protocol.file.allow=always")
-    done = subprocess.run(["git", *settings, *words], cwd=folder, check=True, capture_output=True)
-    return done.stdout.decode().strip()
 
 
 def repository(folder, content):

@@ -9,6 +9,7 @@ import pytest
 from sampan.hub.accounts import teams, users
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.accounts.repository_access import find_repository
+from sampan.hub.accounts.scopes import Grant
 from unit.hub.whole import Tool, Visitor, WholeHub
 
 BASE = "/v2/repositories/alice/app"
@@ -18,9 +19,7 @@ SOURCE = "https://git.example.org/a.git"
 @pytest.fixture
 def yard(tmp_path):
     """bob administers alice's private repository, and links his source to it."""
-    with WholeHub(tmp_path, private_by_default=True) as hub:
-        for name in ("alice", "bob"):
-            hub.user(name)
+    with WholeHub(tmp_path, "alice bob", private_by_default=True) as hub:
         hub.push("alice/app", "1.0", who="alice")
         let(hub, Role.ADMIN)
         hub.source = Tool(hub, "bob").call("PUT", f"{BASE}/autobuild", source_url=SOURCE).json
@@ -82,8 +81,6 @@ def test_giving_the_same_address_takes_a_source_from_nobody_who_has_the_right(ya
 
 
 def test_a_token_for_a_long_push_ends_with_the_right(yard):
-    from sampan.hub.accounts.scopes import Grant
-
     def put(life_s):
         grant = Grant("repository", "alice/app", ("pull", "push"))
         token = yard.services.signer.registry_token("bob", "sampan-hub", [grant], life_s=life_s)

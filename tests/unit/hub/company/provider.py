@@ -3,6 +3,7 @@
 import json
 import ssl
 import threading
+from http.client import HTTPSConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, urlsplit
 
@@ -119,8 +120,6 @@ class Company:
 
     def visit(self, url: str) -> str:
         """As a browser that is sent there and back: the path that it comes back to."""
-        from http.client import HTTPSConnection
-
         parts = urlsplit(url)
         context = ssl.create_default_context()
         AUTHORITY.configure_trust(context)

@@ -4,12 +4,12 @@ import shutil
 import socket
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 
 import trustme
 
 from programs import program
+from unit.hub.running import wait_for_server
 
 AUTHORITY = trustme.CA()
 BASE = "dc=yard,dc=example"
@@ -123,11 +123,7 @@ class Slapd:
         urls = f"ldap://127.0.0.1:{self.port} ldaps://127.0.0.1:{self.tls_port}"
         words = [program("slapd"), "-d", "0", "-f", str(self._conf), "-h", urls]
         self._process = subprocess.Popen(words, stderr=subprocess.DEVNULL)
-        deadline = time.monotonic() + 60
-        while not _listens(self.port):
-            assert self._process.poll() is None, "slapd has ended"
-            assert time.monotonic() < deadline, "slapd doesn't answer"
-            time.sleep(0.05)
+        wait_for_server(self._process, lambda: _listens(self.port), lambda: "slapd doesn't answer")
         return self
 
     def __exit__(self, *_):

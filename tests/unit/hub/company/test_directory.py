@@ -111,8 +111,7 @@ def test_the_company_s_password_opens_pages_and_docker_s_login(hub):
     assert hub.call("GET", "/token", Authorization=basic("jane.doe", COMPANY)).status == 200
     assert hub.call("GET", "/token", Authorization=basic("jane.doe", "wrong")).status == 401
     visitor = Visitor(hub)
-    visitor.open("/login")
-    visitor.send("/login", name="Jane.Doe@yard.example", password=COMPANY, next="/u/yard/members")
+    visitor.submit("/login", name="Jane.Doe@yard.example", password=COMPANY, next="/u/yard/members")
     assert '<span class="badge">crew</span>' in visitor.page
     visitor.open("/settings")
     assert "its password is changed there" in visitor.page
@@ -209,8 +208,7 @@ def test_a_directory_that_hangs_keeps_nobody_of_the_hub_waiting(tmp_path):
             f'[ldap]\nserver = "ldap-plain://127.0.0.1:{silent.getsockname()[1]}"\n'
             f'base = "{BASE}"\ntimeout = 2\n'
         )
-        with WholeHub(tmp_path) as hub:
-            hub.user("local")
+        with WholeHub(tmp_path, "local") as hub:
             statuses = []
 
             def knock(number):
@@ -225,6 +223,5 @@ def test_a_directory_that_hangs_keeps_nobody_of_the_hub_waiting(tmp_path):
                 each.join()
             assert statuses == [503] * 12
             visitor = Visitor(hub)
-            visitor.open("/login")
-            visitor.send("/login", name="jane", password=COMPANY)
+            visitor.submit("/login", name="jane", password=COMPANY)
             assert "directory can&#39;t be asked" in visitor.page

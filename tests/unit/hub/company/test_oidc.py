@@ -9,7 +9,7 @@ import jwt
 import pytest
 from sqlalchemy import select, update
 
-from sampan.hub.accounts import organisations, users
+from sampan.hub.accounts import links, organisations, users
 from sampan.hub.accounts.login_tables import OIDC, outside_logins
 from sampan.hub.company.suspension import suspend_unseen
 from unit.hub.company.provider import AUTHORITY, CLIENT, SECRET, Company, query_of
@@ -144,8 +144,6 @@ def test_an_account_that_is_there_is_only_its_owner_s(hub, company):
 
 
 def test_a_confirmed_address_links_an_account_that_is_there(hub, company):
-    from sampan.hub.accounts import links
-
     hub.user("somebody")
 
     def confirm(connection):
@@ -275,8 +273,7 @@ def test_a_provider_that_is_away_leaves_passwords_alone(tmp_path):
 
 
 def _sign_in_without(root):
-    with WholeHub(root) as hub:
-        hub.user("bob")
+    with WholeHub(root, "bob") as hub:
         visitor = Visitor(hub)
         visitor.open("/login/company")
         assert "page can&#39;t be used" in visitor.page
@@ -285,8 +282,7 @@ def _sign_in_without(root):
 
 def test_who_hasn_t_come_for_long_loses_tokens_until_they_do(hub, company):
     visitor, _ = _go(hub, company, "5")
-    visitor.open("/settings/tokens")
-    visitor.send("/settings/tokens", label="ci", scope="repo:read", life="90", repositories="")
+    visitor.submit("/settings/tokens", label="ci", scope="repo:read", life="90", repositories="")
     token = re.search(r"smp_pat_[\w-]+", visitor.page)[0]
     header = {"Authorization": basic("dan", token)}
 

@@ -32,9 +32,7 @@ def test_names_are_spelled_with_plain_letters(name, spelled):
 
 
 def test_a_name_in_other_letters_gives_way_to_the_address(tmp_path):
-    with WholeHub(tmp_path) as hub:
-        hub.user("muller")
-        hub.user("wang.wei")
+    with WholeHub(tmp_path, "muller wang.wei") as hub:
 
         def come(name, address):
             person = Person(name, name, address)

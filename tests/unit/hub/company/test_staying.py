@@ -43,8 +43,7 @@ def _come(hub, company) -> Visitor:
 
 
 def _make_token(visitor: Visitor) -> str:
-    visitor.open("/settings/tokens")
-    visitor.send("/settings/tokens", label="ci", scope="repo:read", life="365", repositories="")
+    visitor.submit("/settings/tokens", label="ci", scope="repo:read", life="365", repositories="")
     return re.search(r"smp_pat_[\w-]+", visitor.page)[0]
 
 
@@ -67,7 +66,7 @@ class Desk:
 
     def look(self) -> int:
         """What the hub does each hour; the status that the token has then."""
-        asyncio.run(self.log_ins.check_unseen(Workers(1), self.oidc))
+        self.hub.run(self.log_ins.check_unseen(Workers(1), self.oidc))
         return self.use_token().status
 
 

@@ -1,6 +1,5 @@
 """Packages of pushed images on pages and in the API, with the faults known of them."""
 
-import asyncio
 import json
 import zipfile
 from unittest.mock import Mock
@@ -44,9 +43,9 @@ def reports(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def hub(tmp_path_factory, reports):
-    with WholeHub(tmp_path_factory.mktemp("hub"), known_faults=str(reports)) as found:
-        for name in ("alice", "mallory"):
-            found.user(name)
+    with WholeHub(
+        tmp_path_factory.mktemp("hub"), "alice mallory", known_faults=str(reports)
+    ) as found:
         status = dpkg(libssl3="3.0.11-1", bash="5.2") + "\nSource: bash"
         status = status.replace("Version: 3.0.11-1", "Version: 3.0.11-1\nSource: openssl")
         release = 'ID=debian\nVERSION_ID="12"\nPRETTY_NAME="Debian 12"\n'
@@ -70,7 +69,7 @@ def hub(tmp_path_factory, reports):
 
 def scan(hub):
     scanner = Scanner(hub.database, hub.services.storage, Workers(1))
-    asyncio.run_coroutine_threadsafe(scanner.scan_new(), hub.loop).result(100)
+    hub.run(scanner.scan_new())
 
 
 def test_an_image_shows_its_packages_and_their_faults(hub):

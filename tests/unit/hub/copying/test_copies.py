@@ -28,7 +28,6 @@ def hubs(tmp_path_factory, patch):
     folder = tmp_path_factory.mktemp("hubs")
     patch.setattr(runner, "LOOK_EVERY_S", 9999.0)  # the tests say when
     with WholeHub(folder / "ours") as ours, WholeHub(folder / "other") as other:
-        ours.root = folder / "ours"
         for hub in (ours, other):
             hub.user("captain", admin=True)
             hub.user("crew")
@@ -213,6 +212,6 @@ def test_a_registry_that_stalls_delays_no_other_copy(hubs):
             words = [name, f"http://127.0.0.1:{port}/crew/quick", f"crew/{name}"]
             assert copy_entry(["add", "--root", str(ours.root), *words]) == 0
         running = start_due(ours)
-        wait_until(lambda: read_rule(ours, "quick").state == "done", "the second copy waits")
+        wait_until(lambda: read_rule(ours, "quick").state == "done")
         assert read_rule(ours, "stalled").state == "copying"
         running.cancel()

@@ -21,8 +21,7 @@ PAGE = 100
 
 @pytest.fixture(scope="module")
 def hub(tmp_path_factory):
-    with WholeHub(tmp_path_factory.mktemp("hub")) as found:
-        found.user("alice")
+    with WholeHub(tmp_path_factory.mktemp("hub"), "alice") as found:
         yield found
 
 

@@ -15,10 +15,7 @@ APP = "/v2/repositories/bob/app"
 @pytest.fixture
 def yard(tmp_path):
     """bob has an image, and crew is olga's."""
-    with WholeHub(tmp_path, private_repositories_per_account=1) as hub:
-        hub.user("admiral", admin=True)
-        for name in ("bob", "olga"):
-            hub.user(name)
+    with WholeHub(tmp_path, "bob olga", admin="admiral", private_repositories_per_account=1) as hub:
         hub.database.write_now(
             lambda c: organisations.create(c, "crew", owner=users.get(c, "olga"))
         )

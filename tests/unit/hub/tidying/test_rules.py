@@ -120,8 +120,7 @@ def test_on_pages_without_a_script(harbour):
     assert "None of the present tags fits" in visitor.page
     assert visitor.send("/r/alice/paged/rules/immutable", immutable="(").status == 400
     visitor.send("/r/alice/paged/rules/retention", action="remove")
-    visitor.open("/u/alice/rules")
-    visitor.send("/u/alice/rules", newest="1", action="preview")
+    visitor.submit("/u/alice/rules", newest="1", action="preview")
     assert "alice/paged" in visitor.page
     assert Visitor(harbour, "eve").open("/u/alice/rules").status == 403
     assert Visitor(harbour, "alice").open("/u/yard/rules").status == 200

@@ -5,13 +5,7 @@ import json
 import pytest
 
 from sampan.hub.v2 import manifests
-from unit.hub.running import INDEX, LAYER, MANIFEST, RunningRegistry, descriptor, digest_of
-
-
-@pytest.fixture(scope="module")
-def hub(tmp_path_factory):
-    with RunningRegistry(tmp_path_factory.mktemp("hub")) as running:
-        yield running
+from unit.hub.running import INDEX, LAYER, MANIFEST, descriptor, digest_of
 
 
 def test_a_size_that_no_database_holds_is_refused(hub):

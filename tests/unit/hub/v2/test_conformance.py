@@ -22,8 +22,7 @@ def client(request, tmp_path_factory):
         with RunningRegistry(root) as hub:
             yield Client(hub)
     else:
-        with WholeHub(root) as hub:
-            hub.user("captain")
+        with WholeHub(root, "captain") as hub:
             yield Client(hub, "captain")
 
 

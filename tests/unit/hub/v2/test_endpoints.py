@@ -1,7 +1,5 @@
 """The distribution API as a client sees it, endpoint by endpoint."""
 
-import asyncio
-
 import pytest
 from sqlalchemy import select
 
@@ -76,7 +74,7 @@ def test_push_events_and_pull_counts(hub, name):
     hub.call("GET", f"/v2/{name}/manifests/v1")
     hub.call("HEAD", f"/v2/{name}/manifests/v1")
     hub.call("GET", f"/v2/{name}/manifests/{digest}")
-    asyncio.run_coroutine_threadsafe(hub.pulls.flush(), hub._loop).result(60)
+    hub.run(hub.pulls.flush())
     count = select(repositories.c.pull_count).where(repositories.c.name == name[2:])
     assert hub.database.read_now(lambda c: c.execute(count).scalar_one()) == 2
 
@@ -156,7 +154,7 @@ def test_who_runs_an_image_by_its_digest_pulls_its_tag(hub, name):
     hub.push_manifest(index, "all", name)
     hub.push_image("other", b"other", name)
     hub.call("GET", f"/v2/{name}/manifests/{inside}")
-    asyncio.run_coroutine_threadsafe(hub.pulls.flush(), hub._loop).result(60)
+    hub.run(hub.pulls.flush())
     pulled = select(tags.c.name).join(repositories).where(tags.c.pulled_ns.is_not(None))
     mine = pulled.where(repositories.c.name == name[2:])
     found = hub.database.read_now(lambda connection: connection.execute(mine).scalars().all())

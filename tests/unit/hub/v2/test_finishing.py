@@ -3,23 +3,11 @@
 import pytest
 
 from sampan.errors import Unavailable
-from sampan.hub.storage.filesystem import FilesystemDriver
 from sampan.hub.v2.errors import UploadInvalid, UploadUnknown
 from sampan.hub.v2.session import BlobUpload
-from unit.hub.running import RunningRegistry, digest_of
+from unit.hub.running import Interrupted, RunningRegistry, digest_of
 
 CONTENT = b"what was checked" * 50
-
-
-class Interrupted(FilesystemDriver):
-    """`before` and `after` run around each put."""
-
-    before = after = staticmethod(lambda: None)
-
-    def put(self, digest, staged):
-        self.before()
-        super().put(digest, staged)
-        self.after()
 
 
 @pytest.fixture

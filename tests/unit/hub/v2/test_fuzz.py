@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 
+import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -40,8 +41,6 @@ def test_paths(words):
 
 @given(VALUES, st.sampled_from([MANIFEST, INDEX, ""]))
 def test_manifests(document, content_type):
-    import msgspec
-
     with suppress(RegistryFailure):
         facts = read(msgspec.json.encode(document), content_type)
         for digest in (*facts.blobs, *facts.manifests):

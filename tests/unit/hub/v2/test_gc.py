@@ -6,9 +6,9 @@ import threading
 import time
 
 import pytest
-from sqlalchemy import select, update
+from sqlalchemy import delete, select, update
 
-from sampan.hub.db.schema import ARRIVING, DELETING, LIVE, blobs
+from sampan.hub.db.schema import ARRIVING, DELETING, LIVE, blobs, repositories, repository_blobs
 from sampan.hub.v2 import blobs as blobs_module
 from unit.hub.running import (
     INDEX,
@@ -99,10 +99,6 @@ def test_children_of_an_index_and_referrers_live_as_long_as_it(hub):
 
 
 def test_deleted_repository_frees_its_blobs_unless_others_have_them(hub):
-    from sqlalchemy import delete
-
-    from sampan.hub.db.schema import repositories
-
     hub.push_image("1", b"shared", name="team/one")
     hub.push_image("1", b"shared", name="team/two")
     own = hub.push_blob(b"own", "team/one")
@@ -131,8 +127,6 @@ def test_who_relies_on_an_old_blob_keeps_it(hub, rely):
 
 
 def age(hub, digest: str, leases: float) -> None:
-    from sampan.hub.db.schema import repository_blobs
-
     then = time.time_ns() - int(leases * LEASE_S * SECOND_NS)
     for table in (blobs, repository_blobs):
         change = update(table).where(table.c.digest == digest).values(touched_ns=then)
@@ -190,10 +184,6 @@ def test_a_killed_collection_is_finished_by_the_next(hub):
     digest = hub.push_blob(b"half gone")
     change = update(blobs).where(blobs.c.digest == digest).values(state=DELETING)
     hub.database.write_now(lambda c: c.execute(change))
-    from sqlalchemy import delete
-
-    from sampan.hub.db.schema import repository_blobs
-
     hub.database.write_now(lambda c: c.execute(delete(repository_blobs)))
     hub.collector(Later(0)).collect()
     assert states(hub) == {}
@@ -202,10 +192,6 @@ def test_a_killed_collection_is_finished_by_the_next(hub):
 
 def test_a_claim_that_nobody_went_on_with_is_removed(hub):
     digest = hub.push_blob(b"claimed")
-    from sqlalchemy import delete
-
-    from sampan.hub.db.schema import repository_blobs
-
     hub.database.write_now(lambda c: c.execute(delete(repository_blobs)))
     change = update(blobs).where(blobs.c.digest == digest).values(state=ARRIVING)
     hub.database.write_now(lambda c: c.execute(change))

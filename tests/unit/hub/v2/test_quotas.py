@@ -12,7 +12,7 @@ from sampan.hub.accounts import quota_settings
 from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.db.schema import blobs, namespaces, repositories, uploads
 from sampan.hub.v2.quotas import IDLE_S
-from unit.hub.running import LEASE_S, MANIFEST, RunningRegistry, digest_of
+from unit.hub.running import LEASE_S, MANIFEST, RunningRegistry, digest_of, wait_until
 
 QUOTA = 40_000
 
@@ -157,10 +157,7 @@ def test_what_a_broken_off_upload_holds_gives_way(hub):
             f"PATCH {place} HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx".encode()
         )
     content = os.urandom(QUOTA - 100)
-    deadline = time.monotonic() + 60
-    while _used(hub):  # until the hub has seen that the client is gone
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
+    wait_until(lambda: not _used(hub))  # until the hub has seen that the client is gone
     assert hub.call("GET", place).headers["Range"] == f"0-{QUOTA - 2001}", "it could go on"
     hub.push_blob(content, "team/other")
     assert hub.call("GET", place).status == 404

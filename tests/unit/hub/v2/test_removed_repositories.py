@@ -7,21 +7,10 @@ import pytest
 from sqlalchemy import delete, func, select
 
 from sampan.hub.db.schema import blobs, repositories, uploads
-from sampan.hub.storage.filesystem import FilesystemDriver
-from unit.hub.running import RunningRegistry, digest_of
+from unit.hub.running import Interrupted, RunningRegistry, digest_of
 from unit.hub.whole import Tool, WholeHub
 
 CONTENT = os.urandom(5000)
-
-
-class Interrupted(FilesystemDriver):
-    """`after` runs behind each put: between the two transactions of a commit."""
-
-    after = staticmethod(lambda: None)
-
-    def put(self, digest, staged):
-        super().put(digest, staged)
-        self.after()
 
 
 @pytest.fixture
@@ -112,8 +101,7 @@ def test_bytes_that_another_push_brings_at_the_same_time_stay(hub):
 
 def test_while_its_bytes_arrive(tmp_path):
     """By the HTTP API, with a chunk half sent: the bytes go with the repository."""
-    with WholeHub(tmp_path) as hub:
-        hub.user("alice", admin=True)
+    with WholeHub(tmp_path, admin="alice") as hub:
         tool = Tool(hub, "alice")
         hub.push("alice/app", "1", who="alice")
         header = hub.token("repository:alice/app:pull,push", who="alice")

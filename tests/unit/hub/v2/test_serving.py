@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from sampan.lib.workers import WORKERS
-from unit.hub.running import RunningRegistry
+from unit.hub.running import RunningRegistry, wait_until
 
 CONTENT = os.urandom(8 << 20)  # more than the sockets of both sides hold
 
@@ -86,10 +86,8 @@ def test_who_goes_away_leaves_no_descriptor(hub):
     for _ in range(5):
         with _ask(hub) as connection:
             connection.recv(1000)
-    deadline = time.monotonic() + 60
-    while any(map(gt, now := [_descriptors(kind) for kind in ("socket", "blobs/sha256")], before)):
-        assert time.monotonic() < deadline, (before, now)
-        time.sleep(0.05)
+    kinds = ("socket", "blobs/sha256")
+    wait_until(lambda: not any(map(gt, map(_descriptors, kinds), before)))
 
 
 def test_bytes_that_are_missing_end_the_connection(hub, tmp_path):

@@ -48,8 +48,7 @@ def guarded(harbour):
 
 def _sign_in(hub, name: str) -> Visitor:
     visitor = Visitor(hub)
-    visitor.open("/login")
-    visitor.send("/login", name=name, password=PASSWORD, next="/settings")
+    visitor.submit("/login", name=name, password=PASSWORD, next="/settings")
     assert "sampan_session" not in visitor.cookies
     return visitor
 

@@ -13,14 +13,12 @@ from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub, basic
 @pytest.fixture(scope="module")
 def closed(tmp_path_factory):
     """A hub that nobody may sign up to, and that sends no mail; alice owns the yard."""
-    with WholeHub(tmp_path_factory.mktemp("hub"), sign_up="closed") as hub:
-        hub.user("root-admin", admin=True)
-        hub.user("alice")
+    with WholeHub(
+        tmp_path_factory.mktemp("hub"), "alice", admin="root-admin", sign_up="closed"
+    ) as hub:
         alice = Visitor(hub, "alice")
-        alice.open("/organisations/new")
-        alice.send("/organisations/new", name="yard")
-        alice.open("/u/yard/teams")
-        alice.send("/u/yard/teams", team="crew")
+        alice.submit("/organisations/new", name="yard")
+        alice.submit("/u/yard/teams", team="crew")
         yield hub, alice
 
 

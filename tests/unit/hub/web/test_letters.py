@@ -20,8 +20,7 @@ def mailing(tmp_path_factory):
             f'\ufeff[mail]\r\nserver = "smtp-plain://127.0.0.1:{receiver.port}"\r\n'
             'from = "hub@example.org"\r\n'
         )
-        with WholeHub(root, public_url="http://hub.example:5000") as hub:
-            hub.user("root-admin", admin=True)
+        with WholeHub(root, admin="root-admin", public_url="http://hub.example:5000") as hub:
             yield hub, receiver
 
 
@@ -34,8 +33,7 @@ def _link(letter) -> str:
 
 def _sign_up(hub, name: str) -> Visitor:
     visitor = Visitor(hub)
-    visitor.open("/signup")
-    visitor.send("/signup", name=name, password=PASSWORD, email=f"{name}@Example.org")
+    visitor.submit("/signup", name=name, password=PASSWORD, email=f"{name}@Example.org")
     return visitor
 
 
@@ -65,11 +63,9 @@ def test_a_lost_password_is_set_anew_by_a_link_that_works_once(mailing):
     carol = _sign_up(hub, "carol")
     receiver.next()
     lost = Visitor(hub)
-    lost.open("/forgot")
-    lost.send("/forgot", name="carol@example.org")
+    lost.submit("/forgot", name="carol@example.org")
     path = _link(receiver.next())
-    lost.open(path)
-    assert lost.send(path, new_password="short").status == 400
+    assert lost.submit(path, new_password="short").status == 400
     lost.send(path, new_password=NEW)
     assert "Your new password is set" in lost.page
     assert lost.open(path).status == 404
@@ -83,8 +79,7 @@ def test_a_newer_password_or_address_voids_the_link(mailing):
     receiver.next()
     for change in ({"email": "new@example.org"}, {"password": PASSWORD, "new_password": NEW}):
         lost = Visitor(hub)
-        lost.open("/forgot")
-        lost.send("/forgot", name="dave")
+        lost.submit("/forgot", name="dave")
         path = _link(receiver.next())
         dave.open("/settings")
         dave.send("/settings/password" if "password" in change else "/settings", **change)
@@ -98,8 +93,7 @@ def test_the_answer_doesn_t_tell_whether_there_is_an_account(mailing):
     pages = []
     for name in ("root-admin", "nobody", "nobody@example.org"):
         visitor = Visitor(hub)
-        visitor.open("/forgot")
-        assert visitor.send("/forgot", name=name).status == 200
+        assert visitor.submit("/forgot", name=name).status == 200
         pages.append(re.sub(r'value="[0-9a-f]{64}"', "", visitor.page).replace(name, "NAME"))
     assert pages[0] == pages[1] == pages[2]
     assert receiver.is_empty
@@ -110,8 +104,7 @@ def test_an_e_mail_address_does_for_a_name_everywhere(mailing):
     _sign_up(hub, "erin")
     receiver.next()
     visitor = Visitor(hub)
-    visitor.open("/login")
-    visitor.send("/login", name="Erin@example.org", password=PASSWORD)
+    visitor.submit("/login", name="Erin@example.org", password=PASSWORD)
     assert "sampan_session" in visitor.cookies
     tool = Tool(hub, "erin@example.org")
     assert tool.call("GET", "/v2/user").json["username"] == "erin"

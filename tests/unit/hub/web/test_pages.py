@@ -3,8 +3,10 @@
 import re
 
 import pytest
+from sqlalchemy import select
 
 from sampan.hub.accounts import users
+from sampan.hub.accounts.schema import sessions
 from sampan.hub.web.pages import Pages, count_text, format_age, format_size
 from sampan.hub.web.visit import keep_local_path
 from unit.hub.whole import PASSWORD, Visitor, WholeHub
@@ -23,8 +25,7 @@ def eve(harbour):
 def test_signing_up_and_the_first_account(tmp_path):
     with WholeHub(tmp_path) as hub:
         visitor = Visitor(hub)
-        visitor.open("/signup")
-        assert visitor.send("/signup", name="x", password=PASSWORD).status == 400
+        assert visitor.submit("/signup", name="x", password=PASSWORD).status == 400
         assert "2 to 30 lower-case letters" in visitor.page
         assert visitor.send("/signup", name="carol", password="short").status == 400
         assert "at least 8" in visitor.page
@@ -33,8 +34,7 @@ def test_signing_up_and_the_first_account(tmp_path):
         assert "Welcome aboard! Yours is the first account, so you administer" in visitor.page
         assert visitor.open("/admin").status == 200, "the first account administers the hub"
         other = Visitor(hub)
-        other.open("/signup")
-        assert other.send("/signup", name="carol", password=PASSWORD).status == 400
+        assert other.submit("/signup", name="carol", password=PASSWORD).status == 400
         assert "taken" in other.page
         other.send("/signup", name="dave", password=PASSWORD)
         assert other.open("/admin").status == 403
@@ -89,10 +89,6 @@ def test_signing_in_and_out(harbour):
 
 
 def test_nothing_in_the_database_opens_a_session(harbour, alice):
-    from sqlalchemy import select
-
-    from sampan.hub.accounts.schema import sessions
-
     kept = harbour.database.read_now(
         lambda connection: [row.fingerprint for row in connection.execute(select(sessions))]
     )
@@ -169,40 +165,33 @@ def test_pages_are_strict_and_load_nothing_from_elsewhere(harbour, alice):
 
 
 def test_a_repository_s_pages(harbour, alice, eve):
-    alice.open("/new")
-    answer = alice.send(
+    answer = alice.submit(
         "/new", namespace="alice", name="chart", description="Sea charts", visibility="private"
     )
     assert answer.status == 200
     assert "Sea charts" in alice.page
-    alice.open("/new")
-    assert alice.send("/new", namespace="alice", name="chart").status == 400
+    assert alice.submit("/new", namespace="alice", name="chart").status == 400
     assert "There is a repository alice/chart already" in alice.page
     assert alice.send("/new", namespace="bob", name="chart").status == 400
     base = "/r/alice/chart"
     for path in ("", "/tags", "/tags/v1", "/settings", "/collaborators"):
         assert eve.open(base + path).status == 404
         assert Visitor(harbour).open(base + path).status in {303, 404}
-    alice.open(base + "/settings")
-    alice.send(base + "/settings", description="Charts", full_description="# North\n<b>x</b>")
+    alice.submit(base + "/settings", description="Charts", full_description="# North\n<b>x</b>")
     assert alice.open(base).status == 200
     assert "<h1>North</h1>" in alice.page
     assert "<b>x</b>" not in alice.page
-    alice.open(base + "/settings")
-    assert alice.send(base + "/settings", description="x" * 101).status == 400
+    assert alice.submit(base + "/settings", description="x" * 101).status == 400
     # sharing: eve reads, then administers, then nothing
-    alice.open(base + "/collaborators")
-    alice.send(base + "/collaborators", name="eve", role="read")
+    alice.submit(base + "/collaborators", name="eve", role="read")
     assert eve.open(base).status == 200
     assert eve.open(base + "/settings").status == 403
     eve.open(base)
     assert f'href="{base}/settings"' not in eve.page
-    alice.open(base + "/collaborators")
-    alice.send(base + "/collaborators", name="eve", role="admin")
+    alice.submit(base + "/collaborators", name="eve", role="admin")
     assert eve.open(base + "/settings").status == 200
     assert eve.send(base + "/remove", confirm="alice/chart").status == 403
-    alice.open(base + "/collaborators")
-    assert alice.send(base + "/collaborators", name="ghost", role="read").status == 400
+    assert alice.submit(base + "/collaborators", name="ghost", role="read").status == 400
     assert alice.send(base + "/collaborators", name="alice", role="read").status == 400
     alice.send(base + "/collaborators", name="eve", role="none")
     assert eve.open(base).status == 404
@@ -259,8 +248,7 @@ def test_tags_are_shown_and_removed_after_a_question(harbour, alice, eve):
 
 
 def test_access_tokens_are_shown_once(harbour, alice):
-    alice.open("/settings/tokens")
-    assert alice.send("/settings/tokens", label="", scope="repo:read", life="30").status == 400
+    assert alice.submit("/settings/tokens", label="", scope="repo:read", life="30").status == 400
     assert alice.send("/settings/tokens", label="x", scope="root", life="30").status == 400
     assert alice.send("/settings/tokens", label="x", scope="repo:read", life="9").status == 400
     alice.send("/settings/tokens", label="laptop", scope="repo:read", life="30")
@@ -275,8 +263,7 @@ def test_access_tokens_are_shown_once(harbour, alice):
     alice.send(f"/settings/tokens/{path}/remove")
     assert "laptop" not in alice.page
     bare = Visitor(harbour)
-    bare.open("/login")
-    assert bare.send("/login", name="alice", password=secret).status == 401, "no tokens here"
+    assert bare.submit("/login", name="alice", password=secret).status == 401, "no tokens here"
 
 
 def test_a_new_password_ends_other_sessions(harbour):
@@ -299,23 +286,19 @@ def test_a_new_password_ends_other_sessions(harbour):
 
 
 def test_organisation_pages(harbour, alice, eve):
-    eve.open("/organisations/new")
-    assert eve.send("/organisations/new", name="library").status == 400
+    assert eve.submit("/organisations/new", name="library").status == 400
     assert eve.send("/organisations/new", name="alice").status == 400
     eve.send("/organisations/new", name="evecorp", full_name="Eve & Co")
     assert "Eve &amp; Co" in eve.page
     assert alice.open("/u/evecorp/members").status == 404
     assert alice.open("/u/evecorp").status == 200
-    eve.open("/u/evecorp/members")
-    eve.send("/u/evecorp/members", member="alice", role="member")
+    eve.submit("/u/evecorp/members", member="alice", role="member")
     assert alice.open("/u/evecorp/members").status == 200
     assert alice.send("/u/evecorp/members", member="alice", role="owner").status == 403
     assert alice.open("/u/evecorp/settings").status == 403
-    eve.open("/u/evecorp/members")
-    assert eve.send("/u/evecorp/members", member="eve", role="none").status == 400
+    assert eve.submit("/u/evecorp/members", member="eve", role="none").status == 400
     assert "last owner" in eve.page
-    eve.open("/u/evecorp/teams")
-    eve.send("/u/evecorp/teams", team="ops", description="")
+    eve.submit("/u/evecorp/teams", team="ops", description="")
     eve.send("/u/evecorp/teams/ops/members", member="alice")
     assert ">alice<" in eve.page.replace("</span> alice", "</span>>alice<")
     assert eve.send("/u/evecorp/teams/ops/members", member="bob").status == 400
