@@ -8,9 +8,8 @@ from collections.abc import Awaitable, Callable
 from aiohttp import web
 
 from sampan.hub.access_setup import Guard
-from sampan.hub.accounts.second_step import SecondStep
 from sampan.hub.accounts.signup import SignUps
-from sampan.hub.accounts.two_factor import Codes
+from sampan.hub.accounts.two_factor import Codes, SecondStep
 from sampan.hub.api.build_endpoints import BuildEndpoints
 from sampan.hub.api.calls import answer, authenticate
 from sampan.hub.api.openapi import describe

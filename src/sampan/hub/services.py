@@ -8,9 +8,9 @@ from aiohttp import web
 from sampan.hub.accounts.logins import Authenticator
 from sampan.hub.accounts.passwords import Passwords
 from sampan.hub.accounts.quota_settings import DefaultQuotas
-from sampan.hub.accounts.second_step import SecondStep
 from sampan.hub.accounts.signing import Signer
 from sampan.hub.accounts.signup import SignUps
+from sampan.hub.accounts.two_factor import SecondStep
 from sampan.hub.contents.search import FaultFinder
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.mail.letters import Post

@@ -142,7 +142,7 @@ class Browser:
         return base64.b64decode(shot["data"])
 
     def complaints(self) -> list[str]:
-        """What the browser logged for this page: blocked content, failed requests."""
+        """Return the browser's log for this page: blocked content, failed requests."""
         found = []
         for each in self._events:
             if each["method"] == "Log.entryAdded":

@@ -36,7 +36,7 @@ class Crowd:
             list(threads.map(work, range(CLIENTS)))
 
     def _push(self, host: str, name: str, number: int) -> None:
-        """As docker does it: begin, all bytes, end."""
+        """Push a blob as docker does: begin, all bytes, end."""
         connection = http.client.HTTPConnection(host, timeout=600)
         place = _ask(connection, "POST", f"/v2/{name}/blobs/uploads/", 202)
         headers = {"Content-Length": str(len(self._common) + 1)}
@@ -66,7 +66,7 @@ def _ask(
     body: object = None,
     headers: dict[str, str] | None = None,
 ) -> str:
-    """Where to go on."""
+    """Send a request and return the location at which to go on."""
     connection.request(method, path, body=body, headers=headers or {})
     answer = connection.getresponse()
     said = answer.read()

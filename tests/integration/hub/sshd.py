@@ -39,7 +39,7 @@ class Sshd:
         self._allowed.write_text(f"restrict {key}\n" if key else "")
 
     def start(self) -> None:
-        """With a new host key if there is none."""
+        """Start the server, with a new host key if there is none."""
         key, config = self.home / "host_key", self.home / "sshd_config"
         if not key.exists():
             words = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key)]

@@ -54,7 +54,7 @@ def test_lists_are_sorted_by_bytes_here_too(hub):
 
 
 def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, monkeypatch):
-    """By `sampan hub rules apply`, beside the hub."""
+    """The rule is run by `sampan hub rules apply`, beside the hub."""
     command = HubDatabase(hub.database._engine.url.render_as_string(), Workers())
     hub.push_image("new", b"1")
     hub.push_image("old", b"2")
@@ -117,7 +117,7 @@ def test_pushes_beside_collections_lose_nothing(hub):
 
 
 def test_what_is_written_later_is_seen_later(hub):
-    """Of two processes: whoever follows the audit log by its numbers misses nothing."""
+    """Two processes write, and a reader who follows the audit log by its numbers misses nothing."""
     command = HubDatabase(hub.database._engine.url.render_as_string(), Workers())
 
     def write_later() -> None:

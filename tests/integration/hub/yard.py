@@ -97,7 +97,7 @@ class Yard:
         return name
 
     def run_built(self, engine, *command, tag="latest"):
-        """What the image prints; the engine has to pull it."""
+        """Pull and run the built image, and return what it prints."""
         name = f"{self.hub.address}/{self.repository_name}:{tag}"
         engine.docker(
             "login", "-u", self.account, "--password-stdin", self.hub.address, stdin=PASSWORD

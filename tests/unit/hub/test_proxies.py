@@ -130,7 +130,7 @@ def test_the_scheme_is_the_caller_s(proxied):
 
 
 def test_addresses_in_answers_have_the_host_that_the_caller_asked(proxied):
-    """Of a proxy that asks the hub by another name, as Apache's does."""
+    """The proxy asks the hub by another name, as Apache's does."""
     seen = {"X_Forwarded_For": "198.51.100.7", "X_Forwarded_Host": "hub.example"}
     answer = proxied.call("GET", "/v2/", Host="127.0.0.1:5000", **seen)
     assert 'realm="http://hub.example/token"' in answer.headers["WWW-Authenticate"]

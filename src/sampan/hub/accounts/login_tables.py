@@ -61,7 +61,7 @@ outside_logins = Table(
     Column("seen_ns", BigInteger, nullable=False),  # when the provider last knew the person
     Column("is_gone", Boolean, nullable=False, server_default=false()),  # so the account is off
     Column("is_warned", Boolean, nullable=False, server_default=false()),  # by a letter, before
-    Column("refresh_token", Text),  # sealed; see company/renewing.py
+    Column("refresh_token", Text),  # sealed; see company/oidc_refresh.py
     UniqueConstraint("provider", "account_id"),
     Index("outside_logins_by_account", "account_id"),
 )

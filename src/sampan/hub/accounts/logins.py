@@ -4,7 +4,7 @@ A secret that looks like an access token is looked up as one and must belong to 
 anything else is a password. An e-mail address does for a name. Failures count against the account
 and the address (throttle.py) and all read the same, but for a token that was right once: its owner
 reads why it stopped. Where an account has two-factor codes, a password alone lets in nobody
-(`check`); the pages ask for a code next (`check_password`, then second_step.py).
+(`check`); the pages ask for a code next (`check_password`, then two_factor.py).
 
 A right secret is remembered for a minute by its hash under a random key, so that a client with
 Basic credentials doesn't pay argon2 for every request; what it stands for is read anew each time,
@@ -26,10 +26,10 @@ from sqlalchemy import Connection
 from sampan.errors import Unauthenticated
 from sampan.hub.accounts import sessions, users
 from sampan.hub.accounts.passwords import ORGANISATION_PREFIX, TOKEN_PREFIX, Passwords
-from sampan.hub.accounts.second_step import CodeNeeded
 from sampan.hub.accounts.signing import BadSignedToken, Claims, Signer
 from sampan.hub.accounts.throttle import Throttle
 from sampan.hub.accounts.token_callers import explain_refusal, find_caller, note_use
+from sampan.hub.accounts.two_factor import CodeNeeded
 from sampan.hub.accounts.users import Account, Principal
 from sampan.hub.audit.entries import note
 from sampan.hub.audit.senders import Asker, get_sender

@@ -29,7 +29,6 @@ from sampan.hub.auth.credentials import decode_basic, parse_authorization
 from sampan.hub.exchange import HubRequest, Paging, describe_error, find_status
 from sampan.hub.services import HubServices
 
-BODY_LIMIT_BYTES = 1 << 20
 PAGE_SIZE, PAGE_SIZE_MOST = 10, 100
 LAST_NS = 2**63 - 1  # that a database holds
 

@@ -1,4 +1,4 @@
-"""Changing repositories: each function decides first (accounts/standing.py), then writes.
+"""Changing repositories: each function decides first (repository_access.py), then writes.
 
 Every function runs inside the caller's transaction, so that what was decided still holds.
 """

@@ -1,4 +1,4 @@
-"""Who may make an account, and how often; private repositories within the plan."""
+"""Sign-up policies and limits, and the quota of private repositories."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Who did what, with address and access token: by API, on pages, as JSON lines."""
+"""The audit log with addresses and access tokens: by API, on pages, as JSON lines."""
 
 import json
 

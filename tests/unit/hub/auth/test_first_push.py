@@ -1,4 +1,4 @@
-"""What a first push makes is private where its owner wants that, whichever request comes first."""
+"""A first push makes a private repository if its owner wants that, in any order of requests."""
 
 import json
 import os

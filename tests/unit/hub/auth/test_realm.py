@@ -1,4 +1,4 @@
-"""Where clients are sent for tokens."""
+"""The address to which clients are sent for tokens."""
 
 from unit.hub.whole import WholeHub
 

@@ -150,7 +150,7 @@ def test_what_is_hidden_looks_like_what_is_not_there(port):
 
 
 def test_a_blob_of_a_private_repository_is_in_no_other(port):
-    """By digest through a repository that one may read, and by mounting it into one's own."""
+    """Try its digest in a readable repository, and a mount into one's own."""
     _, layer = port.images["alice/secret"]
     header = port.token("repository:alice/open:pull", who="eve")
     assert port.call("GET", f"/v2/alice/open/blobs/{layer}", Authorization=header).status == 404

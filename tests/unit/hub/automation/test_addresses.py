@@ -1,4 +1,4 @@
-"""Where the hub may connect to: the matrix of addresses, names that change, redirects."""
+"""The guard of outgoing connections: the matrix of addresses, names that change, redirects."""
 
 import asyncio
 import ipaddress

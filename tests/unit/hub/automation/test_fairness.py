@@ -59,7 +59,7 @@ def world(tmp_path):
 
 
 def test_thousands_for_a_slow_receiver_don_t_hide_the_others(world):
-    """Those of the slow one have waited longer, and its first ones never come back."""
+    """The slow receiver's deliveries have waited longer, and its first ones never come back."""
     for number in range(3):
         world.hook(f"slow{number}", "https://slow.example/")
     for number in range(400):

@@ -1,4 +1,4 @@
-"""What people set up for an organisation goes on when they leave, or an owner hears what stops."""
+"""An organisation's webhooks and builds go on when their maker leaves, or an owner is told."""
 
 import re
 
@@ -43,7 +43,7 @@ def set_up(hub, who):
 
 
 def is_on(hub):
-    """Whether a push to the hub is told."""
+    """Return whether a push is delivered to a webhook."""
     visitor = Visitor(hub, "olga")
     visitor.open("/r/crew/shop/webhooks")
     return "deploy" in visitor.page and "may no longer" not in visitor.page

@@ -6,7 +6,7 @@ import pytest
 
 from sampan.hub.automation.addresses import AddressGuard
 from sampan.hub.automation.builds.checkout import Checkout
-from sampan.hub.automation.builds.remotes import BadGitUrl, parse_remote
+from sampan.hub.automation.builds.remotes import BadSourceUrl, parse_remote
 from sampan.hub.automation.builds.rules import SourceRef
 from sampan.lib.git import Git, GitFailed
 from sampan.lib.workers import Workers
@@ -46,7 +46,7 @@ def link(outer, name, path, source):
     ],
 )
 def test_hosts_that_git_would_read_otherwise(url):
-    with pytest.raises(BadGitUrl):
+    with pytest.raises(BadSourceUrl):
         parse_remote(url)
 
 
@@ -59,13 +59,13 @@ def test_hosts_that_are_read_by_all_alike(url):
 def test_a_file_url_can_t_leave_its_folder_by_encoding(tmp_path, tail):
     repository(tmp_path / "closed", "secret")
     (tmp_path / "open").mkdir()
-    with pytest.raises(BadGitUrl, match="closed on this hub"):
+    with pytest.raises(BadSourceUrl, match="closed on this hub"):
         parse_remote(f"file://{tmp_path}/{tail}", [tmp_path / "open"])
 
 
 def test_a_file_url_names_no_host_and_keeps_odd_names(tmp_path):
     place = repository(tmp_path / "open" / "100% mine", "x")
-    with pytest.raises(BadGitUrl, match="file:///path"):
+    with pytest.raises(BadSourceUrl, match="file:///path"):
         parse_remote(f"file://etc{tmp_path}/open", [tmp_path / "open"])
     remote = parse_remote(f"file://{tmp_path}/open/100%25%20mine", [tmp_path / "open"])
     assert remote.path == str(place)
@@ -89,7 +89,7 @@ def test_a_submodule_s_path_takes_no_other_submodule_along(tmp_path):
     scratch = tmp_path / "scratch"
     scratch.mkdir()
     remote = parse_remote(f"file://{outer}", [tmp_path / "open"])
-    with pytest.raises(BadGitUrl, match="closed on this hub"):
+    with pytest.raises(BadSourceUrl, match="closed on this hub"):
         asyncio.run(found.tree(remote, MAIN, scratch, key=""))
     assert (scratch / "tree" / "? " / "file").read_text() == "good"
     assert not (scratch / "tree" / "z" / "file").exists(), "fetched before it was looked at"
@@ -113,7 +113,7 @@ def test_passwords_in_addresses_are_hidden_in_what_the_hub_says(tmp_path):
     remote = parse_remote(f"file://{outer}", [tmp_path / "open"])
     scratch = tmp_path / "scratch"
     scratch.mkdir()
-    with pytest.raises(BadGitUrl, match=r"submodule https://\w+:\w+@h\.example/s") as refused:
+    with pytest.raises(BadSourceUrl, match=r"submodule https://\w+:\w+@h\.example/s") as refused:
         asyncio.run(found.tree(remote, MAIN, scratch, key=""))
     assert "ahoy" not in refused.value.message
 

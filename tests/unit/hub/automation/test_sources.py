@@ -1,4 +1,4 @@
-"""Where sources may come from, checking them out and packing them: with local repositories."""
+"""Allowed addresses of sources, checkouts and build contexts, with local repositories."""
 
 import asyncio
 import os
@@ -11,7 +11,7 @@ import pytest
 from sampan.hub.automation.addresses import AddressGuard, AddressRefused
 from sampan.hub.automation.builds.checkout import RefGone
 from sampan.hub.automation.builds.context import NoContext, NoDockerfile, pack
-from sampan.hub.automation.builds.remotes import BadGitUrl, GitRemote, parse_remote
+from sampan.hub.automation.builds.remotes import BadSourceUrl, GitRemote, parse_remote
 from sampan.hub.automation.builds.rules import SourceRef
 from sampan.lib.git import GitFailed
 from unit.hub.automation.local_git import checkout, git, scratch
@@ -60,7 +60,7 @@ def test_a_submodule_can_t_name_a_file_of_this_machine(tmp_path, repository):
     git(repository, "submodule", "--quiet", "add", f"file://{secret}", "module")
     git(repository, "commit", "-q", "-m", "two")
     remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
-    with pytest.raises(BadGitUrl, match="file URLs are closed"):
+    with pytest.raises(BadSourceUrl, match="file URLs are closed"):
         asyncio.run(checkout(tmp_path).tree(remote, MAIN, scratch(tmp_path), key=""))
 
 
@@ -114,7 +114,7 @@ def test_git_goes_to_the_address_that_was_checked(tmp_path):
     ],
 )
 def test_addresses_that_are_no_source(text):
-    with pytest.raises(BadGitUrl):
+    with pytest.raises(BadSourceUrl):
         parse_remote(text)
 
 
@@ -126,9 +126,9 @@ def test_addresses_of_sources(tmp_path):
     assert parse_remote("ssh://git@h.example:2222/a").port == 2222
     (tmp_path / "open").mkdir()
     (tmp_path / "open" / "way-out").symlink_to("/etc")
-    with pytest.raises(BadGitUrl):
+    with pytest.raises(BadSourceUrl):
         parse_remote(f"file://{tmp_path}/open/way-out", [tmp_path / "open"])
-    with pytest.raises(BadGitUrl):
+    with pytest.raises(BadSourceUrl):
         parse_remote(f"file://{tmp_path}/open/../x", [tmp_path / "open"])
 
 

@@ -33,7 +33,7 @@ SEALER = SecretSealer(Fernet.generate_key())
 
 
 class Killed(BaseException):
-    """What no `except Exception` holds."""
+    """Passes every `except Exception`."""
 
 
 class World:

@@ -119,7 +119,7 @@ class Company:
         handler.wfile.write(body)
 
     def visit(self, url: str) -> str:
-        """As a browser that is sent there and back: the path that it comes back to."""
+        """Go to the provider as a browser does, and return the path that it redirects back to."""
         parts = urlsplit(url)
         context = ssl.create_default_context()
         AUTHORITY.configure_trust(context)

@@ -1,4 +1,4 @@
-"""What people of the company are called here."""
+"""The names of accounts that single sign-on makes."""
 
 import pytest
 

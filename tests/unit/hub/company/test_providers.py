@@ -1,4 +1,4 @@
-"""What providers do differently: keys, groups, ways for the hub to say who it is."""
+"""Differences between OpenID providers: keys, groups, client authentication."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Who is still with the company, where only its sign-in page knows; and a page that moves."""
+"""Accounts of people whom only the OpenID provider knows, and a provider that moves."""
 
 import asyncio
 import re
@@ -65,7 +65,7 @@ class Desk:
         self.hub.database.write_now(lambda c: c.execute(later))
 
     def look(self) -> int:
-        """What the hub does each hour; the status that the token has then."""
+        """Run the hub's hourly check, and return the status that the token gets then."""
         self.hub.run(self.log_ins.check_unseen(Workers(1), self.oidc))
         return self.use_token().status
 

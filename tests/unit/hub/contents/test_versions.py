@@ -1,4 +1,4 @@
-"""Which versions a report is about."""
+"""The versions that a vulnerability report affects."""
 
 import pytest
 

@@ -86,7 +86,7 @@ def push_index(hub, name, tag, child):
 
 
 def push_signature(hub, name, subject):
-    """By a subject, and by cosign's tag."""
+    """Push a signature with a subject, and under cosign's tag."""
     header = hub.token(f"repository:{name}:pull,push", who="crew")
     found = hub.call("GET", f"/v2/{name}/manifests/{subject}", Authorization=header)
     document = json.loads(found.body)

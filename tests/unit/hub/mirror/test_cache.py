@@ -1,4 +1,4 @@
-"""What is kept of mirrored images, and what goes first."""
+"""The cache of mirrored images, and the order of eviction."""
 
 import os
 

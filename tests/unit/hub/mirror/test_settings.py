@@ -1,4 +1,4 @@
-"""What `--mirror` and `--mirror-credentials` take. Nothing is asked here."""
+"""The values of `--mirror` and `--mirror-credentials`; no registry is contacted."""
 
 import pytest
 

@@ -11,7 +11,7 @@ from unit.hub.whole import basic
 
 
 class Store(ThreadingHTTPServer):
-    """Where the registry sends for blobs: `seen` are the Authorization headers that came."""
+    """The server to which blob requests are redirected; `seen` has their Authorization headers."""
 
     daemon_threads = True
 

@@ -41,7 +41,7 @@ def _manifest(repository_id, digest, media_type, payload, **more):
 
 
 def _fill(connection, indexes):
-    """As many tagged indexes, each padded to INDEX_BYTES, with two platforms."""
+    """Insert tagged indexes, each padded to INDEX_BYTES, with two platforms."""
     repository_id = shown_repository(connection, "alice/many")
     rows, named = [], []
     for number in range(indexes):

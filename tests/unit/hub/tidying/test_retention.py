@@ -1,4 +1,4 @@
-"""What a rule keeps, what it lets go, and that nothing goes which something else needs."""
+"""The tags that a retention rule keeps and removes; nothing goes that something else needs."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What a pusher may make others load: sizes, lists of referrers."""
+"""Limits on what a pusher can make others load: sizes, lists of referrers."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""What OCI's conformance suite for distribution-spec 1.1 asks of a registry.
+"""The demands of OCI's conformance suite for distribution-spec 1.1.
 
 Blobs are deleted in repositories that have no manifest yet, by tokens of the challenge alone.
 """

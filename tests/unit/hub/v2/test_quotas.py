@@ -63,7 +63,7 @@ def test_chunks_that_grow_beyond_it_end_the_upload(hub):
 
 
 def test_a_body_without_a_length_is_stopped_on_its_way(hub):
-    """As docker sends it."""
+    """Docker sends its layers so."""
     place = hub.start()
     with socket.create_connection(("127.0.0.1", hub.port), timeout=20) as connection:
         head = f"PATCH {place} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -135,7 +135,7 @@ def test_a_namespace_s_own_quota_goes_before_the_plan(hub):
 
 
 def test_a_refused_push_leaves_nothing_that_counts_or_shows(hub):
-    """Of two layers the first had room: another image may have it now."""
+    """The first of two layers had room: another image may have that room now."""
     hub.push_blob(os.urandom(QUOTA - 1000))
     content = os.urandom(2000)
     path = f"/v2/team/app/blobs/uploads/?digest={digest_of(content)}"

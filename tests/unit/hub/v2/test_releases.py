@@ -85,7 +85,7 @@ def test_an_index_goes_with_its_images_and_their_signatures(hub):
 
 
 def test_a_push_that_relies_on_what_was_deleted_keeps_it_and_it_counts(hub):
-    """Its HEAD comes before the deletion, or after it: the same."""
+    """The push's HEAD may come before the deletion or after it."""
     layer = os.urandom(LAYER_BYTES)
     image = hub.image(layer)
     hub.push_manifest(image, "1")

@@ -100,7 +100,7 @@ def test_bytes_that_another_push_brings_at_the_same_time_stay(hub):
 
 
 def test_while_its_bytes_arrive(tmp_path):
-    """By the HTTP API, with a chunk half sent: the bytes go with the repository."""
+    """Remove the repository by the HTTP API while a chunk is half sent: the bytes go with it."""
     with WholeHub(tmp_path, admin="alice") as hub:
         tool = Tool(hub, "alice")
         hub.push("alice/app", "1", who="alice")

@@ -1,4 +1,4 @@
-"""What holds the pages together: one palette, and modules that import each other in no circle."""
+"""The pages use one palette, and the modules import each other in no circle."""
 
 import ast
 import re

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from sampan.errors import InvalidArgument
 from sampan.hub.automation.addresses import AddressGuard
-from sampan.hub.automation.builds.remotes import BadGitUrl, GitRemote, parse_remote
+from sampan.hub.automation.builds.remotes import BadSourceUrl, GitRemote, parse_remote
 from sampan.hub.automation.builds.rules import SourceRef
 from sampan.lib.dataclass import dataclass
 from sampan.lib.git import Git, GitFailed
@@ -159,9 +159,9 @@ class Checkout:
     def _parse_submodule(self, url: str) -> GitRemote:
         try:
             return parse_remote(url, self.folders)
-        except BadGitUrl as error:
+        except BadSourceUrl as error:
             shown = hide_credentials(url)
-            raise BadGitUrl(f"submodule {shown}: {error.message}") from error
+            raise BadSourceUrl(f"submodule {shown}: {error.message}") from error
 
 
 async def _run_shallow(git: Git, *arguments: str, last: tuple[str, ...]) -> None:

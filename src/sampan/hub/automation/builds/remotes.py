@@ -21,7 +21,7 @@ _PORTS = {"http": 80, "https": 443, "ssh": 22}
 _URL_MOST = 1024
 
 
-class BadGitUrl(InvalidArgument):
+class BadSourceUrl(InvalidArgument):
     pass
 
 
@@ -40,7 +40,7 @@ def parse_remote(text: str, folders: Sequence[Path] = ()) -> GitRemote:
     """Check a git address; file URLs must lie below one of `folders`. Raises BadRemote."""
     text = text.strip()
     if not text or len(text) > _URL_MOST or not text.isprintable() or " " in text:
-        raise BadGitUrl("the source must be a URL without blanks")
+        raise BadSourceUrl("the source must be a URL without blanks")
     scp = _SCP.fullmatch(text)
     if scp and "://" not in text:
         path = scp[3] if scp[3].startswith("/") else "/" + scp[3]
@@ -50,20 +50,22 @@ def parse_remote(text: str, folders: Sequence[Path] = ()) -> GitRemote:
         parts = urlsplit(text)
         host, port = parts.hostname or "", parts.port
     except ValueError as error:
-        raise BadGitUrl(f"the source isn't a URL: {error}") from error
+        raise BadSourceUrl(f"the source isn't a URL: {error}") from error
     if parts.scheme == "file":
         if parts.netloc or parts.query or parts.fragment:  # git takes all of them for the path
-            raise BadGitUrl("a file URL is file:///path")
+            raise BadSourceUrl("a file URL is file:///path")
         place = _resolve_within(unquote(parts.path), folders)
         return GitRemote(f"file://{quote(place)}", "file", path=place)
     if parts.scheme not in _PORTS or not _HOST.fullmatch(host):
-        raise BadGitUrl("the source must be an https, ssh or file URL, or git@host:path")
+        raise BadSourceUrl("the source must be an https, ssh or file URL, or git@host:path")
     if parts.password or (parts.scheme != "ssh" and parts.username):
-        raise BadGitUrl("the source mustn't contain credentials", hint="use ssh and its deploy key")
+        raise BadSourceUrl(
+            "the source mustn't contain credentials", hint="use ssh and its deploy key"
+        )
     if (parts.username or "").startswith("-") or parts.query or parts.fragment:
-        raise BadGitUrl("the source must be a plain address, without query or fragment")
+        raise BadSourceUrl("the source must be a plain address, without query or fragment")
     if port == 0 or not parts.path.strip("/"):
-        raise BadGitUrl("the source's address names no repository")
+        raise BadSourceUrl("the source's address names no repository")
     return GitRemote(text, parts.scheme, host, port or _PORTS[parts.scheme], parts.path)
 
 
@@ -71,7 +73,7 @@ def _resolve_within(path: str, folders: Sequence[Path]) -> str:
     """Resolve the path's links and return it if it lies below one of the folders."""
     found = Path(path).resolve() if path.startswith("/") else None
     if found is None or not any(found.is_relative_to(each.resolve()) for each in folders):
-        raise BadGitUrl(
+        raise BadSourceUrl(
             "file URLs are closed on this hub", hint="an administrator can open a folder"
         )
     return str(found)

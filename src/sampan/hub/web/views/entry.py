@@ -14,9 +14,8 @@ from sampan.hub.accounts import invitations, links, sessions
 from sampan.hub.accounts.invitations import Invited
 from sampan.hub.accounts.logins import LoginAttempt
 from sampan.hub.accounts.names import check_email, check_namespace, check_password
-from sampan.hub.accounts.second_step import TicketOver
 from sampan.hub.accounts.throttle import TooManyAttempts
-from sampan.hub.accounts.two_factor import WrongCode
+from sampan.hub.accounts.two_factor import TicketOver, WrongCode
 from sampan.hub.accounts.users import Account
 from sampan.hub.web.visit import Visit, keep_local_path
 
