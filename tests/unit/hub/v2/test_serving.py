@@ -92,7 +92,7 @@ def test_who_goes_away_leaves_no_descriptor(hub):
 
 def test_bytes_that_are_missing_end_the_connection(hub, tmp_path):
     digest = hub.push_blob(b"whole" * 1000)
-    place = hub.storage._place(digest)
+    place = hub.storage._locate(digest)
     place.write_bytes(b"whole" * 100)
     connection = http.client.HTTPConnection("127.0.0.1", hub.port, timeout=20)
     connection.request("GET", f"/v2/team/app/blobs/{digest}")
