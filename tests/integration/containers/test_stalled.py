@@ -49,3 +49,16 @@ async def test_a_stalled_copy_or_export_leaves_its_container_free(world):
     await world.remover.remove("other")
     upload.cancel()
     await asyncio.gather(upload, copy.aclose(), export.aclose(), return_exceptions=True)
+
+
+async def test_at_shutdown_a_container_waits_for_its_own_users_alone(world):
+    deaf = await world.run("sleep", "600", config={"StopTimeout": 600})
+    owner = await world.run("sleep", "600", name="owner", config={"StopTimeout": 0})
+    user = await world.run("sleep", "600", NetworkMode="container:owner", config={"StopTimeout": 0})
+    stopping = asyncio.create_task(world.stopper.stop_all(60))
+    await world.ended(owner)
+    assert [one.actor_id for one in world.events.history(0) if one.action == "die"] == [user, owner]
+    await world.stopper.end_by_force(deaf)
+    await stopping
+    for one in (deaf, owner, user):  # no daemon ends here
+        world.stopper.restarts.let_go(one)

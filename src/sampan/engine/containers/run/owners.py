@@ -61,11 +61,10 @@ def missing(container: Container, find: Find) -> Collection[Container]:
     return found.values()
 
 
-def group_to_stop(containers: Sequence[Container], find: Find) -> Iterator[Sequence[Container]]:
-    """Yield groups to stop in turn, users before what they use; a cycle is one group.
-
-    Besides namespaces and links, Compose's `depends_on` counts.
-    """
+def map_dependencies(
+    containers: Sequence[Container], find: Find
+) -> dict[ContainerId, set[ContainerId]]:
+    """Map each container to those that it uses, by namespaces, links or Compose's `depends_on`."""
     services: defaultdict[tuple[str, str], set[ContainerId]] = defaultdict(set)
     for one in containers:
         if name := one.labels.get(f"{_COMPOSE}service"):
@@ -76,6 +75,12 @@ def group_to_stop(containers: Sequence[Container], find: Find) -> Iterator[Seque
         entries = one.labels.get(f"{_COMPOSE}depends_on", "").split(",")
         named = (services[project, entry.partition(":")[0]] for entry in entries)
         uses[one.id] = {owner.id for owner in owners_of(one, find)}.union(*named) - {one.id}
+    return uses
+
+
+def group_to_stop(containers: Sequence[Container], find: Find) -> Iterator[Sequence[Container]]:
+    """Yield groups of containers, users before the containers they use; a cycle is one group."""
+    uses = map_dependencies(containers, find)
     left = {one.id: one for one in containers}
     while left:
         used = set[ContainerId]().union(*(uses[identifier] for identifier in left))

@@ -15,7 +15,7 @@ from sampan.engine.containers import record
 from sampan.engine.containers.live import Outcome
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import PATIENCE_S
-from sampan.engine.containers.run.owners import group_to_stop
+from sampan.engine.containers.run.owners import group_to_stop, map_dependencies
 from sampan.engine.containers.run.restart_policy import Restarts
 from sampan.engine.containers.run.start import Starter
 from sampan.engine.containers.verb import ContainerVerb
@@ -98,22 +98,36 @@ class Stopper(ContainerVerb):
     async def stop_all(self, endless_s: float) -> None:
         """Stop every container, each within its own time; `endless_s` for those that have no limit.
 
-        Policies act again when the next daemon starts. systemd is asked to wait for all of it.
+        Each waits only for the containers that use it. Policies act again when the next daemon
+        starts. systemd is asked to wait for all of it.
         """
         running = [one for one in self.registry.list() if one.state.running]
         for container in running:
             self.restarts.hold(container.id)
+        uses = map_dependencies(running, self.registry.find)
+        ends: dict[ContainerId, asyncio.Task[None]] = {}
+
+        async def end_after(
+            users: list[asyncio.Task[None]], one: Container, limit_s: float
+        ) -> None:
+            if users:
+                await asyncio.wait(users)
+            await self._end(one.id, stop_signal(one), limit_s)
+
+        longest_s = 0.0
         for group in group_to_stop(running, self.registry.find):
             limits = [self._choose_timeout_s(one, None) for one in group]
             limits_s = [endless_s if limit is None else limit for limit in limits]
-            notify(f"EXTEND_TIMEOUT_USEC={int((max(limits_s) + KILL_TIMEOUT_S) * 1_000_000)}")
-            ends = (
-                self._end(container.id, stop_signal(container), limit_s)
-                for container, limit_s in zip(group, limits_s, strict=True)
-            )
-            for result in await asyncio.gather(*ends, return_exceptions=True):
-                if isinstance(result, Exception):
-                    log.error("container not stopped", exc_info=result)
+            longest_s += max(limits_s) + KILL_TIMEOUT_S
+            earlier = dict(ends)
+            for one, limit_s in zip(group, limits_s, strict=True):
+                users = [end for user, end in earlier.items() if one.id in uses[user]]
+                ends[one.id] = asyncio.create_task(end_after(users, one, limit_s))
+        if ends:
+            notify(f"EXTEND_TIMEOUT_USEC={int(longest_s * 1_000_000)}")
+        for result in await asyncio.gather(*ends.values(), return_exceptions=True):
+            if isinstance(result, Exception):
+                log.error("container not stopped", exc_info=result)
 
     async def wait_settled(self, text: str) -> Container:
         """Return a container's record once no start or restart of it is underway.
