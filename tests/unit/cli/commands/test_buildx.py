@@ -139,10 +139,9 @@ def test_bake_needs_leave_for_what_lies_outside(sampan, tmp_path, monkeypatch, a
     monkeypatch.chdir(tmp_path / "app")
     monkeypatch.setattr("sampan.cli.commands.buildx.bake._build", lambda *_, **__: "")
     allow = f"--allow={grant.format(tmp_path)}"
-    refused = sampan("buildx", "bake", "--allow=fs=../oth")
-    assert (refused.status, f"requested: pass {allow} to" in refused.err) == (1, True)
-    assert sampan("buildx", "bake", allow).status == 0
+    warned = sampan("buildx", "bake", "--allow=fs=../oth")
+    assert (warned.status, f"requested: pass {allow} to" in warned.err) == (0, True)
+    assert sampan("buildx", "bake", BUILDX_BAKE_ENTITLEMENTS_FS="1").status == 1
     unchecked = sampan("buildx", "bake", BUILDX_BAKE_ENTITLEMENTS_FS="0")
-    assert (unchecked.status == 0) == grant.startswith("fs.")
-    typed = sampan("buildx", "bake", allow, "--set=*.output=type=tar,dest=/elsewhere/x.tar")
-    assert typed.status == 0
+    assert (unchecked.err == "") == grant.startswith("fs.")
+    assert sampan("buildx", "bake", allow, "--set=*.output=type=tar,dest=/x/y.tar").err == ""

@@ -108,10 +108,13 @@ def _print(
 def _check_privileges(
     context: Context, flags: Flags, targets: Mapping[str, Mapping[str, Any]], overrides: Overrides
 ) -> None:
-    """Raise Exit if the targets need more than `--allow`, `--set` or the user at a prompt grant."""
+    """Ask on a terminal if the targets need more than `--allow` and `--set` grant; else warn.
+
+    Raises Exit after a no, and with BUILDX_BAKE_ENTITLEMENTS_FS=1 instead of the warning.
+    """
     words = [word for text in flags.items("allow") for word in text.split(",")]
-    is_free = context.environment.get("BUILDX_BAKE_ENTITLEMENTS_FS", "").lower() in {"0", "false"}
-    granted = read_grants([*words, "fs=*" if is_free else "fs=."])
+    setting = context.environment.get("BUILDX_BAKE_ENTITLEMENTS_FS", "").lower()
+    granted = read_grants([*words, "fs=*" if setting in {"0", "false"} else "fs=."])
     granted += read_grants(f"fs.read={Path(name).parent}" for name in flags.items("file"))
     for name in targets:
         typed: dict[str, Any] = {}
@@ -120,7 +123,9 @@ def _check_privileges(
     needed = (each for target in targets.values() for each in list_privileges(target))
     if missing := list_missing(needed, granted):
         text = f"additional privileges requested: pass {' '.join(missing)} to grant them"
-        if not (sys.stdin.isatty() and context.confirm(text)):
+        if not sys.stdin.isatty() and setting not in {"1", "true"}:
+            context.err(f"WARNING: {text}\n")
+        elif not (sys.stdin.isatty() and context.confirm(text)):
             raise Exit(1, f"ERROR: {text}")
 
 
