@@ -18,7 +18,7 @@ CHUNK = 1 << 20
 
 
 def open_input(path: str) -> BinaryIO:
-    """The file, or standard input for "-". Raises Exit with Go's wording."""
+    """Open the file, or return standard input for "-". Raises Exit with Go's wording."""
     if path == "-":
         return sys.stdin.buffer
     try:
@@ -28,17 +28,18 @@ def open_input(path: str) -> BinaryIO:
 
 
 def reason(error: OSError) -> str:
-    """The error's text as Go has it, in lower case."""
+    """Return the error's text in lower case, as Go prints it."""
     return (error.strerror or str(error)).lower()
 
 
 def pieces(source: BinaryIO) -> Iterator[bytes]:
+    """Yield the file's content in chunks of 1 MiB."""
     while data := source.read(CHUNK):
         yield data
 
 
 def save_body(response: Response, target: str) -> None:
-    """The body to a file that appears only when it is complete, or to standard output."""
+    """Write the body to a file that appears only when complete; to standard output for ""."""
     if not target:
         for piece in response.chunks():
             sys.stdout.buffer.write(piece)

@@ -1,7 +1,7 @@
-"""Our standard streams joined to a container's, over a hijacked connection.
+"""Standard streams joined to a container's, over a hijacked connection.
 
 Output is read in the main thread (signals reach it there), input is sent from a second one: either
-side may block while the other goes on. The end of our input half-closes the stream; the session
+side may block while the other goes on. The end of the input half-closes the stream. The session
 ends when the engine closes it, or when the user types the detach keys.
 """
 
@@ -11,7 +11,7 @@ import _thread
 import os
 import sys
 
-from sampan.cli.streams import Demultiplexer, write_all
+from sampan.cli.streams import FrameWriter, write_all
 from sampan.errors import SampanError
 from sampan.lib.jsontext import decode
 
@@ -32,11 +32,11 @@ class Detached(Exception):
     """The user typed the detach keys."""
 
 
-class Session:
+class AttachSession:
     """One attached connection.
 
-    `tty`: the container has a terminal. `stdin`: our input goes along. `frames` reads the output;
-    by default a terminal's has none.
+    `tty` says that the container has a terminal, `stdin` that our input is sent. `frames` splits
+    the output into streams; by default a terminal's output isn't split.
     """
 
     def __init__(
@@ -46,9 +46,9 @@ class Session:
         tty: bool,
         stdin: bool,
         detach_keys: str = "",
-        frames: Demultiplexer | None = None,
+        frames: FrameWriter | None = None,
     ) -> None:
-        self._frames = frames or (None if tty else Demultiplexer())
+        self._frames = frames or (None if tty else FrameWriter())
         self._stream = hijacked.stream
         self._early = hijacked.early
         self._tty = tty
@@ -57,10 +57,12 @@ class Session:
         self._keys = detach_keys
 
     def run(self) -> None:
-        """Copies until the end. Raises Detached, or Exit for a failure inside the stream."""
+        """Copy input and output until the stream ends. Raises Detached, or Exit for a failure in
+        it.
+        """
         try:
             if self._stdin and self._tty and sys.stdin.isatty():
-                with _raw():
+                with _make_raw_mode():
                     self._copy()
             else:
                 self._copy()
@@ -90,7 +92,7 @@ class Session:
                 return
 
     def _send_input(self) -> None:
-        keys = self._detach_keys()
+        keys = self._make_detach_keys()
         try:
             while data := os.read(STDIN, CHUNK):
                 if keys is not None:
@@ -104,7 +106,7 @@ class Session:
             return  # the container has gone, or our input can't be read: no more input
         self._stream.shutdown_write()
 
-    def _detach_keys(self) -> DetachKeys | None:
+    def _make_detach_keys(self) -> DetachKeys | None:
         if not (self._tty and sys.stdin.isatty()):
             return None
         from sampan.cli.terminal import DEFAULT_KEYS, DetachKeys, parse_keys
@@ -112,7 +114,7 @@ class Session:
         return DetachKeys(parse_keys(self._keys or DEFAULT_KEYS))
 
 
-def _raw() -> AbstractContextManager[None]:
+def _make_raw_mode() -> AbstractContextManager[None]:
     from sampan.cli.terminal import RawMode
 
     return RawMode(STDIN)
@@ -131,12 +133,12 @@ def stay_attached(
     detach_keys: str = "",
     redraw: bool = False,
 ) -> int:
-    """Joins our `streams` (stderr, stdin, stdout) to the container's, until its end.
+    """Attach to the container's `streams`, call `begin`, and return the container's exit status.
 
-    Everything is in place before `begin`, which starts the container or looks whether it runs: no
-    output, no signal (`signals`: ours are passed on) and no quick end is missed. Returns its exit
-    status; raises Detached, and what `begin` raises. `removed`: it removes itself. `waiting` is one
-    that was asked before, `redraw` makes a program on a terminal draw its screen again.
+    `begin` starts the container or checks that it runs. Everything is in place before it, so no
+    output, signal or quick exit is missed. `signals` forwards our signals, `removed` says that the
+    container removes itself, `waiting` is a wait that was requested earlier, and `redraw` makes a
+    terminal program draw its screen again. Raises Detached, and what `begin` raises.
     """
     if signals:
         from sampan.cli.signals import forward_to
@@ -147,7 +149,9 @@ def stay_attached(
         query = [("detachKeys", detach_keys)] if detach_keys else []
         query += [(name, "1") for name in (*sorted(streams), "stream")]
         hijacked = client.hijack(f"/containers/{container}/attach", query)
-        session = Session(hijacked, tty=tty, stdin="stdin" in streams, detach_keys=detach_keys)
+        session = AttachSession(
+            hijacked, tty=tty, stdin="stdin" in streams, detach_keys=detach_keys
+        )
     waiting = waiting or ExitWait(client, container, removed=removed)
     try:
         begin(waiting)
@@ -165,10 +169,10 @@ def stay_attached(
 
 
 class ExitWait:
-    """A `/wait` that has been asked; the engine has answered its header already.
+    """A `/wait` request whose response header has arrived, so that no later exit is missed.
 
-    `condition` is "next-exit" (or "removed" for containers that remove themselves), or "" for
-    a container that may have ended long ago.
+    `condition` is "next-exit", or "" for a container that may have ended long ago; `removed` waits
+    for the removal instead.
     """
 
     def __init__(
@@ -179,11 +183,10 @@ class ExitWait:
         self._response = client.call("POST", f"/containers/{container}/wait", query=query)
 
     def close(self) -> None:
-        """Gives the answer up."""
         self._response.close()
 
     def result(self) -> int:
-        """Blocks until the end; the exit status."""
+        """Block until the container ends, and return its exit status."""
         answer = decode(self._response.read())
         failure = (answer.get("Error") or {}).get("Message")
         if failure:

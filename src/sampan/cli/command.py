@@ -1,7 +1,7 @@
-"""What a verb is, and the ways a command line ends.
+"""The description of a verb, and the exception that ends a command line.
 
-A verb's module holds one `Command` per spelling: usage, flags, how many arguments, and `run`.
-`run` gets the context, its flags and its arguments and returns the exit status.
+A verb's module holds one `Command` per spelling: usage, flags, number of arguments, and `run`.
+`run` gets the context, the flags and the arguments, and returns the exit status.
 """
 
 from __future__ import annotations
@@ -55,27 +55,27 @@ class Command:
         self.raw = raw
 
     def count_complaint(self, count: int) -> str:
-        """Why `count` arguments don't fit; empty when they do."""
+        """Return the message for a wrong number of arguments, or "" if `count` is right."""
         least, most = self.least, self.most
         if count >= least and (most is None or count <= most):
             return ""
         if most == 0:
             return "accepts no arguments"
         if most is None:
-            return f"requires at least {_arguments(least)}"
+            return f"requires at least {_format_count(least)}"
         if least == most:
-            return f"requires {_arguments(least)}"
+            return f"requires {_format_count(least)}"
         if least == 0:
-            return f"requires at most {_arguments(most)}"
-        return f"requires at least {least} and at most {_arguments(most)}"
+            return f"requires at most {_format_count(most)}"
+        return f"requires at least {least} and at most {_format_count(most)}"
 
 
-def _arguments(count: int) -> str:
+def _format_count(count: int) -> str:
     return f"{count} argument" if count == 1 else f"{count} arguments"
 
 
 class Exit(SampanError):
-    """Ends the command with a status; the message (may be empty) goes to standard error."""
+    """The end of a command with a status; the message, if any, goes to standard error."""
 
     def __init__(self, status: int, message: str = "") -> None:
         super().__init__(message)

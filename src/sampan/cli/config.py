@@ -28,7 +28,7 @@ _PROXIES = {
 }
 
 
-def default_directory(environment: dict[str, str]) -> str:
+def get_config_directory(environment: dict[str, str]) -> str:
     return environment.get("DOCKER_CONFIG") or environment.get("HOME", "") + "/.docker"
 
 
@@ -36,7 +36,7 @@ class ConfigFile:
     """The file's content; a missing file is an empty one. Raises InvalidArgument when garbled."""
 
     def __init__(self, directory: str, *, auth_variable: str = "") -> None:
-        """`auth_variable`: DOCKER_AUTH_CONFIG, whose credentials come before the file's."""
+        """Read the file; `auth_variable` is DOCKER_AUTH_CONFIG, which goes before its logins."""
         self.auth_variable = auth_variable
         self.path = f"{directory}/config.json"
         self.values: dict[str, Any] = {}
@@ -53,10 +53,12 @@ class ConfigFile:
             self.values = values
 
     def text(self, key: str) -> str:
+        """Return a text member, or "" if it is missing or of another type."""
         value = self.values.get(key)
         return value if isinstance(value, str) else ""
 
     def section(self, key: str) -> dict[str, Any]:
+        """Return an object member, or {} if it is missing or of another type."""
         value = self.values.get(key)
         return value if isinstance(value, dict) else {}
 
@@ -65,7 +67,7 @@ class ConfigFile:
         return {name: str(value) for name, value in self.section("HttpHeaders").items()}
 
     def proxy_variables(self, address: str) -> dict[str, str]:
-        """The proxy settings for containers of the engine at `address`, in both spellings."""
+        """Return the proxy variables, in both cases, for containers of the engine at `address`."""
         proxies = self.section("proxies")
         chosen = proxies.get(address) or proxies.get("default") or {}
         found: dict[str, str] = {}
@@ -75,7 +77,7 @@ class ConfigFile:
         return found
 
     def save(self) -> None:
-        """Writes the file so that a crash leaves the old or the new one, never a part."""
+        """Write the file atomically, readable by its owner only."""
         from pathlib import Path
 
         from sampan.lib.atomicfile import write_atomic

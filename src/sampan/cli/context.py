@@ -1,14 +1,14 @@
-"""What every verb gets: the streams, the configuration file and a client made on first use.
+"""The context of every verb: the streams, the configuration file, and a client made on first use.
 
-Which engine that client asks is decided as the docker CLI does: --host, --context, DOCKER_HOST,
-DOCKER_CONTEXT, `currentContext` of the configuration file, else this machine's.
+The engine is chosen as by the docker CLI: --host, --context, DOCKER_HOST, DOCKER_CONTEXT,
+`currentContext` of the configuration file, else this machine's.
 """
 
 from __future__ import annotations
 
 import sys
 
-from sampan.cli.config import DEFAULT_CONTEXT, ConfigFile, default_directory
+from sampan.cli.config import DEFAULT_CONTEXT, ConfigFile, get_config_directory
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ class Context:
         config_dir: str = "",
         debug: bool = False,
     ) -> None:
-        """`chosen` is the name after --context."""
+        """Store the global options; `chosen` is the value of --context."""
         self.environment = environment
         self.host = host
         self.chosen = chosen
@@ -52,7 +52,7 @@ class Context:
 
     @property
     def engine_name(self) -> str:
-        """Of the context in use."""
+        """Return the name of the Docker context in use."""
         if self.host or self.chosen:
             return self.chosen or DEFAULT_CONTEXT
         if self.environment.get("DOCKER_HOST"):
@@ -61,7 +61,7 @@ class Context:
         return configured or DEFAULT_CONTEXT
 
     def find_endpoint(self) -> Endpoint:
-        """The engine's address. Raises NotFound for a context that isn't there."""
+        """Return the engine's address. Raises NotFound for a context that doesn't exist."""
         name = self.engine_name
         if name != DEFAULT_CONTEXT:
             from sampan.cli.contexts import read_context
@@ -73,15 +73,15 @@ class Context:
 
     @property
     def default_address(self) -> str:
-        """Where the engine of the context `default` is."""
+        """Return the engine address of the context `default`."""
         from sampan.client.transport import DEFAULT_HOST
 
         return self.host or self.environment.get("DOCKER_HOST", "") or DEFAULT_HOST
 
     @property
     def directory(self) -> str:
-        """Of the client's configuration files."""
-        return self._config_dir or default_directory(self.environment)
+        """Return the directory of the client's configuration files."""
+        return self._config_dir or get_config_directory(self.environment)
 
     @property
     def config(self) -> ConfigFile:
@@ -103,12 +103,13 @@ class Context:
 
     @staticmethod
     def say(text: str) -> None:
-        """A line to standard output, visible at once."""
+        """Print a line to standard output and flush it."""
         sys.stdout.write(text + "\n")
         sys.stdout.flush()
 
     @staticmethod
     def err(text: str) -> None:
+        """Write text to standard error, after flushing standard output."""
         sys.stdout.flush()
         sys.stderr.write(text)
         sys.stderr.flush()

@@ -54,14 +54,14 @@ class StoredContext:
         return found if isinstance(found, dict) else {}
 
     def list_tls(self) -> dict[str, list[str]]:
-        """Endpoint -> names of its files."""
+        """Return the names of the TLS files, by endpoint."""
         found: dict[str, list[str]] = {}
         for path in sorted(self.tls.glob("*/*")):
             found.setdefault(path.parent.name, []).append(path.name)
         return found
 
     def read_tls(self) -> dict[str, bytes]:
-        """ "docker/ca.pem" and so on -> content."""
+        """Return the contents of the TLS files, by names such as "docker/ca.pem"."""
         return {
             f"{endpoint}/{name}": (self.tls / endpoint / name).read_bytes()
             for endpoint, names in self.list_tls().items()
@@ -69,19 +69,21 @@ class StoredContext:
         }
 
     def make_endpoint(self) -> Endpoint:
-        """Where its engine is. Raises InvalidArgument."""
+        """Return the address of the context's engine, with its TLS files. Raises
+        InvalidArgument.
+        """
         if not self.host:
             raise InvalidArgument(f'context "{self.name}" has no docker endpoint')
-        paths = [str(path) if path.exists() else "" for path in self._tls_paths()]
+        paths = [str(path) if path.exists() else "" for path in self._list_tls_paths()]
         skip = bool(self.engine.get("SkipTLSVerify"))
         tls = TlsFiles(*paths, verify=not skip) if any(paths) or skip else None
         return Endpoint(self.host, tls=None if self.host.startswith("unix:") else tls)
 
-    def _tls_paths(self) -> list[Path]:
+    def _list_tls_paths(self) -> list[Path]:
         return [self.tls / ENGINE / name for name in TLS_NAMES]
 
     def write(self, material: dict[str, bytes] | None = None) -> None:
-        """Creates or replaces it; `material`, as from `read_tls`, replaces the TLS files."""
+        """Save the context; `material`, in the form of `read_tls`, replaces its TLS files."""
         if material is not None:
             shutil.rmtree(self.tls, ignore_errors=True)
         for name, content in (material or {}).items():
@@ -97,7 +99,7 @@ class StoredContext:
 
 
 def decode_values(data: bytes) -> dict[str, Any]:
-    """The content of a meta.json. Raises NotJson, also when a part of it is of another kind."""
+    """Decode a meta.json. Raises NotJson, also if a member has the wrong type."""
     values = decode(data)
     if isinstance(values, dict):
         endpoints = values.get("Endpoints") or {}
@@ -112,7 +114,7 @@ def decode_values(data: bytes) -> dict[str, Any]:
 
 
 def read_context(directory: str, name: str) -> StoredContext:
-    """Raises NotFound, or InvalidArgument for a garbled file."""
+    """Read a stored context. Raises NotFound, or InvalidArgument for a garbled file."""
     found = StoredContext(directory, name)
     path = found.meta / "meta.json"
     try:
@@ -126,7 +128,7 @@ def read_context(directory: str, name: str) -> StoredContext:
 
 
 def list_contexts(directory: str) -> list[StoredContext]:
-    """All but `default`; files that can't be read are passed over."""
+    """Return all contexts but `default`, skipping unreadable files."""
     found = []
     for path in Path(directory, "contexts/meta").glob("*/meta.json"):
         try:
@@ -138,7 +140,7 @@ def list_contexts(directory: str) -> list[StoredContext]:
 
 
 def check_name(name: str) -> None:
-    """For a new context. Raises InvalidArgument."""
+    """Raise InvalidArgument unless a new context may have this name."""
     import re
 
     if name == DEFAULT_CONTEXT:

@@ -24,7 +24,7 @@ _UNKNOWN = "credentials not found in native keychain"
 
 
 class HelperFailed(Internal):
-    """`action` as in "error getting credentials"."""
+    """A credential helper's failure; `action` is a word such as "getting"."""
 
     def __init__(self, *, action: str, error: str, out: str) -> None:
         super().__init__(f"error {action} credentials - err: {error}, out: `{out}`")
@@ -32,9 +32,9 @@ class HelperFailed(Internal):
 
 
 def get(name: str, key: str) -> Auth:
-    """{} when the helper has none. Raises HelperFailed."""
+    """Return a registry's credentials from the helper `name`, or {}. Raises HelperFailed."""
     try:
-        answer = _answer(_call(name, "get", "getting", key))
+        answer = _decode_answer(_call(name, "get", "getting", key))
     except HelperFailed as error:
         if error.out == _UNKNOWN:
             return {}
@@ -48,13 +48,13 @@ def get(name: str, key: str) -> Auth:
 
 
 def store(name: str, key: str, user: str, secret: str) -> None:
-    """Raises HelperFailed."""
+    """Give a registry's credentials to the helper `name`. Raises HelperFailed."""
     entry = {"ServerURL": key, "Username": user, "Secret": secret}
     _call(name, "store", "storing", encode(entry))
 
 
 def erase(name: str, key: str) -> None:
-    """Raises HelperFailed; to have nothing is no failure."""
+    """Remove a registry's credentials from the helper `name`, if any. Raises HelperFailed."""
     try:
         _call(name, "erase", "erasing", key)
     except HelperFailed as error:
@@ -62,9 +62,9 @@ def erase(name: str, key: str) -> None:
             raise
 
 
-def keys(name: str) -> list[str]:
-    """The registries that a helper has credentials for. Raises HelperFailed."""
-    return sorted(_answer(_call(name, "list", "listing", "")))
+def list_registries(name: str) -> list[str]:
+    """Return the registries that the helper `name` has credentials for. Raises HelperFailed."""
+    return sorted(_decode_answer(_call(name, "list", "listing", "")))
 
 
 def _call(name: str, verb: str, action: str, given: str) -> bytes:
@@ -90,7 +90,7 @@ def _call(name: str, verb: str, action: str, given: str) -> bytes:
     return done.stdout
 
 
-def _answer(text: bytes) -> dict[str, object]:
+def _decode_answer(text: bytes) -> dict[str, object]:
     try:
         answer = decode(text) if text.strip() else {}
     except NotJson as error:

@@ -10,7 +10,7 @@ import sys
 
 from sampan.cli import credential_helpers as helpers
 from sampan.cli.credential_helpers import TOKEN_USER
-from sampan.cli.references import INDEX_KEY, auth_key
+from sampan.cli.references import INDEX_KEY, get_auth_key
 from sampan.lib.jsontext import encode
 
 TYPE_CHECKING = False
@@ -27,7 +27,7 @@ _FORM = 'it must be {"auths": {HOST: {"auth": base64 of USER:PASSWORD}}}, no mor
 
 
 def encode_auth(auth: Auth) -> str:
-    """base64url of the JSON, padded, as the engine's headers have it."""
+    """Encode credentials for an engine's header: JSON in padded base64url."""
     import binascii
 
     if not auth:
@@ -37,6 +37,7 @@ def encode_auth(auth: Auth) -> str:
 
 
 def _decode_pair(text: str) -> tuple[str, str]:
+    """Decode base64 of USER:PASSWORD; return two empty texts if it is garbled."""
     import binascii
 
     try:
@@ -46,22 +47,22 @@ def _decode_pair(text: str) -> tuple[str, str]:
     return user, password.strip("\0")
 
 
-def _bare(key: str) -> str:
-    """A registry's key without scheme and path: keys of older files carry both."""
+def _strip_to_host(key: str) -> str:
+    """Return a registry's key without the scheme and path that older files have."""
     return key.partition("://")[2].partition("/")[0] if "://" in key else key.partition("/")[0]
 
 
-def helper_for(config: ConfigFile, key: str) -> str:
-    """The helper's name; "" when the file itself keeps the credentials."""
+def find_helper(config: ConfigFile, key: str) -> str:
+    """Return the name of the registry's credential helper, or "" if the file keeps them."""
     return str(config.section("credHelpers").get(key) or config.text("credsStore"))
 
 
 def store(config: ConfigFile, key: str, user: str, password: str, identity: str) -> bool:
-    """Keep what a login gave; False: unencrypted. Raises HelperFailed."""
+    """Save a login; return whether a helper keeps it, not the plain file. Raises HelperFailed."""
     import binascii
 
     entry: Auth = {}
-    helper = helper_for(config, key)
+    helper = find_helper(config, key)
     if helper:
         helpers.store(helper, key, TOKEN_USER if identity else user, identity or password)
     else:
@@ -75,8 +76,8 @@ def store(config: ConfigFile, key: str, user: str, password: str, identity: str)
 
 
 def erase(config: ConfigFile, key: str, others: list[str]) -> None:
-    """Forget a registry; `others` are older spellings of its key in the file."""
-    if helper := helper_for(config, key):
+    """Remove a registry's login; `others` are older spellings of its key in the file."""
+    if helper := find_helper(config, key):
         helpers.erase(helper, key)
     auths = config.section("auths")
     kept = {name: entry for name, entry in auths.items() if name not in {key, *others}}
@@ -86,16 +87,18 @@ def erase(config: ConfigFile, key: str, others: list[str]) -> None:
 
 
 def auth_of(config: ConfigFile, key: str) -> Auth:
-    """What is known for a registry's key; {} for anonymous. Raises HelperFailed."""
-    if given := _given_auths(config).get(key):
+    """Return the credentials for a registry's key, or {}. Raises HelperFailed."""
+    if given := _read_variable_auths(config).get(key):
         return given
-    if helper := helper_for(config, key):
+    if helper := find_helper(config, key):
         return helpers.get(helper, key)
     auths = config.section("auths")
     found = auths.get(key)
     if found is None:
-        bare = _bare(key)
-        found = next((entry for known, entry in auths.items() if _bare(known) == bare), None)
+        bare = _strip_to_host(key)
+        found = next(
+            (entry for known, entry in auths.items() if _strip_to_host(known) == bare), None
+        )
     if not isinstance(found, dict):
         return {}
     user, password = found.get("username", ""), found.get("password", "")
@@ -108,11 +111,11 @@ def auth_of(config: ConfigFile, key: str) -> Auth:
     return {name: value for name, value in auth.items() if value}
 
 
-def credentials_for(config: ConfigFile, reference: Reference) -> Credentials:
-    """For who speaks to the image's registry itself. Raises HelperFailed."""
+def find_credentials(config: ConfigFile, reference: Reference) -> Credentials:
+    """Return the credentials for talking to the image's registry directly. Raises HelperFailed."""
     from sampan.registry.keychain import Credentials
 
-    known = auth_of(config, auth_key(reference.name))
+    known = auth_of(config, get_auth_key(reference.name))
     return Credentials(
         username=known.get("username", ""),
         password=known.get("password", ""),
@@ -121,8 +124,8 @@ def credentials_for(config: ConfigFile, reference: Reference) -> Credentials:
     )
 
 
-def _given_auths(config: ConfigFile) -> dict[str, Auth]:
-    """Those of DOCKER_AUTH_CONFIG. Like Docker's client, says what it can't read and goes on."""
+def _read_variable_auths(config: ConfigFile) -> dict[str, Auth]:
+    """Return the credentials in DOCKER_AUTH_CONFIG; if it is garbled, warn once and return {}."""
     if not config.auth_variable:
         return {}
     from sampan.lib.jsontext import NotJson, decode
@@ -136,7 +139,7 @@ def _given_auths(config: ConfigFile) -> dict[str, Auth]:
 
 
 def _parse_given(document: dict[str, dict[str, dict[str, str]]]) -> dict[str, Auth]:
-    """Raises what Python does for another form."""
+    """Read DOCKER_AUTH_CONFIG's JSON. Raises LookupError, TypeError or AttributeError."""
     found: dict[str, Auth] = {}
     if document.keys() != {"auths"}:
         raise LookupError
@@ -148,15 +151,15 @@ def _parse_given(document: dict[str, dict[str, dict[str, str]]]) -> dict[str, Au
     return found
 
 
-def auth_header(context: Context, name: str) -> str:
-    """`X-Registry-Auth` for the registry of a canonical image name."""
-    return encode_auth(auth_of(context.config, auth_key(name)))
+def make_auth_header(context: Context, name: str) -> str:
+    """Return the `X-Registry-Auth` value for the registry of a canonical image name."""
+    return encode_auth(auth_of(context.config, get_auth_key(name)))
 
 
 def list_auths(config: ConfigFile) -> dict[str, Auth]:
-    """Every registry's credentials by key, helpers' included."""
-    keys = {*config.section("auths"), *config.section("credHelpers"), *_given_auths(config)}
+    """Return every registry's credentials by key, including those that helpers keep."""
+    keys = {*config.section("auths"), *config.section("credHelpers"), *_read_variable_auths(config)}
     if store_name := config.text("credsStore"):
-        keys.update(helpers.keys(store_name), [INDEX_KEY])
+        keys.update(helpers.list_registries(store_name), [INDEX_KEY])
     found = {key: auth_of(config, key) for key in sorted(keys)}
     return {key: auth for key, auth in found.items() if auth}

@@ -20,9 +20,16 @@ if TYPE_CHECKING:
 
 
 def for_each(context: Context, names: Sequence[str], act: Act, *, together: bool = False) -> int:
-    """Calls `act(name)`; prints the name, or what `act` returned when that is text."""
+    """Call `act` for each name and print its text result, the name, or the error.
+
+    Returns 1 if any call failed, else 0. With `together` the calls run in threads.
+    """
     status = 0
-    outcomes = _together(names, act) if together and len(names) > 1 else map(_try(act), names)
+    outcomes = (
+        _act_in_threads(names, act)
+        if together and len(names) > 1
+        else map(_catch_failure(act), names)
+    )
     for name, outcome in zip(names, outcomes, strict=True):
         if isinstance(outcome, SampanError):
             context.err(outcome.message + "\n")
@@ -32,7 +39,7 @@ def for_each(context: Context, names: Sequence[str], act: Act, *, together: bool
     return status
 
 
-def _try(act: Act) -> Callable[[str], Result]:
+def _catch_failure(act: Act) -> Callable[[str], Result]:
     def attempt(name: str) -> Result:
         try:
             return act(name)
@@ -42,11 +49,11 @@ def _try(act: Act) -> Callable[[str], Result]:
     return attempt
 
 
-def _together(names: Sequence[str], act: Act) -> list[Result]:
+def _act_in_threads(names: Sequence[str], act: Act) -> list[Result]:
     from threading import Thread
 
     outcomes: list[Result] = [None] * len(names)
-    attempt = _try(act)
+    attempt = _catch_failure(act)
 
     def work(index: int) -> None:
         outcomes[index] = attempt(names[index])

@@ -78,13 +78,16 @@ class Flags:
         self._defaults = {flag.name: flag.default for flag in declared if flag.default is not None}
 
     def given(self, name: str) -> bool:
+        """Return whether the flag was on the command line."""
         return name in self._values
 
     def value(self, name: str) -> object:
+        """Return the flag's value, else its default, else None."""
         found = self._values.get(name)
         return self._defaults.get(name) if found is None else found
 
     def on(self, name: str) -> bool:
+        """Return whether the flag's value or default is true."""
         return bool(self.value(name))
 
     def text(self, name: str) -> str:
@@ -96,20 +99,22 @@ class Flags:
         return found if isinstance(found, int) else 0
 
     def items(self, name: str) -> list[str]:
+        """Return the values of a repeatable flag as texts."""
         found = self.value(name)
         return [str(item) for item in found] if isinstance(found, list) else []
 
     def objects(self, name: str) -> list[object]:
-        """The values that the flag's `check` made."""
+        """Return the values that a repeatable flag's `check` made."""
         found = self.value(name)
         return list(found) if isinstance(found, list) else []
 
     def mapping(self, name: str) -> dict[str, str]:
-        """key=value items; the last of equal keys holds."""
+        """Return a flag's key=value items as a dict; of equal keys the last one holds."""
         pairs = (item.partition("=") for item in self.items(name))
         return {key: value for key, _, value in pairs}
 
     def filters(self, name: str = "filter") -> dict[str, list[str]]:
+        """Return a flag's key=value items as lists of values by lower-case key."""
         result: dict[str, list[str]] = {}
         for item in self.items(name):
             key, _, value = item.partition("=")
@@ -117,7 +122,7 @@ class Flags:
         return result
 
     def store(self, flag: Flag, raw: str) -> None:
-        """Reads `raw` as the flag's kind says. Raises FlagError."""
+        """Parse `raw` as the flag's kind says, and keep the value. Raises FlagError."""
         try:
             value = _read(flag, raw)
         except ValueError as error:
@@ -188,7 +193,7 @@ def _read_duration(raw: str) -> int:
 
 
 def _read_decimal(raw: str) -> int:
-    """A count of CPUs ("1.5") in billionths."""
+    """Parse a number of CPUs ("1.5") into billionths."""
     whole, _, fraction = raw.partition(".")
     if not (whole + fraction).isdecimal():
         raise ValueError(f"failed to parse {raw} as a rational number")
@@ -228,7 +233,7 @@ class _Scan:
         self.short = {flag.short: flag for flag in declared if flag.short}
         self.long.setdefault("help", HELP)
 
-    def _next_value(self, complaint: str) -> str:
+    def _take_value(self, complaint: str) -> str:
         if self.position >= len(self.words):
             raise FlagError(complaint)
         self.position += 1
@@ -243,7 +248,7 @@ class _Scan:
             raise FlagError(f"unknown flag: --{name}")
         if not equals:
             complaint = f"flag needs an argument: --{name}"
-            value = "true" if flag.kind == "bool" else self._next_value(complaint)
+            value = "true" if flag.kind == "bool" else self._take_value(complaint)
         self.flags.store(flag, value)
 
     def take_short(self, word: str) -> None:
@@ -261,7 +266,7 @@ class _Scan:
             if flag.kind == "bool":
                 self.flags.store(flag, "true")
                 continue
-            value = cluster or self._next_value(f"flag needs an argument: '{letter}' in {word}")
+            value = cluster or self._take_value(f"flag needs an argument: '{letter}' in {word}")
             self.flags.store(flag, value)
             return
 
@@ -269,7 +274,7 @@ class _Scan:
 def parse(
     declared: Sequence[Flag], words: Sequence[str], *, interspersed: bool = True
 ) -> tuple[Flags, list[str]]:
-    """The flags and the remaining arguments. Raises FlagError."""
+    """Parse a command's words into its flags and the remaining arguments. Raises FlagError."""
     scan = _Scan(declared, words)
     rest: list[str] = []
     while scan.position < len(scan.words):

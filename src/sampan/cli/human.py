@@ -14,7 +14,7 @@ SHORT_ID = 12
 ELLIPSIS = "…"
 
 
-def short_id(identifier: str) -> str:
+def shorten_id(identifier: str) -> str:
     return identifier.removeprefix("sha256:")[:SHORT_ID]
 
 
@@ -22,27 +22,27 @@ def shorten(text: str, length: int) -> str:
     return text if len(text) <= length else text[: length - 1] + ELLIPSIS
 
 
-def age(created_s: float) -> str:
+def format_age(created_s: float) -> str:
     return human_duration(time.time() - created_s) + " ago"
 
 
-def local_time(moment_s: float) -> str:
-    """As Go's time.Time prints: "2026-11-22 01:55:26 +0000 UTC"."""
+def format_local_time(moment_s: float) -> str:
+    """Format Unix seconds as Go prints a time: "2026-11-22 01:55:26 +0000 UTC"."""
     return time.strftime("%Y-%m-%d %H:%M:%S %z %Z", time.localtime(moment_s))
 
 
-def utc_text(moment: str) -> str:
-    """An RFC 3339 time of the engine as `inspect --pretty` has it."""
+def format_utc(moment: str) -> str:
+    """Format an engine's RFC 3339 time as `inspect --pretty` shows it."""
     return moment.replace("T", " ").replace("Z", " +0000 utc")
 
 
-def size3(size_bytes: float) -> str:
-    """Three digits, as listings of containers and images have it."""
+def format_size(size_bytes: float) -> str:
+    """Format a size with three digits, as listings of containers and images do."""
     return human_size(size_bytes, digits=3)
 
 
-def seconds_of(moment: str) -> float:
-    """Unix seconds of an RFC 3339 time, 0 when it is Go's zero time or no time."""
+def parse_seconds(moment: str) -> float:
+    """Return the Unix seconds of an RFC 3339 time, or 0 if the text is no time."""
     from sampan.lib.gotime import NANOS, parse_ns
 
     try:
@@ -51,22 +51,22 @@ def seconds_of(moment: str) -> float:
         return 0.0
 
 
-def label_text(labels: Mapping[str, str] | None) -> str:
+def format_labels(labels: Mapping[str, str] | None) -> str:
     return ",".join(f"{key}={value}" for key, value in sorted((labels or {}).items()))
 
 
-def label_heading(name: str) -> str:
-    """The heading of `{{.Label "com.example.some-name"}}`: "some name"."""
+def make_label_heading(name: str) -> str:
+    """Return the heading of `{{.Label "com.example.some-name"}}`: "some name"."""
     return name.rpartition(".")[2].replace("-", " ").replace("_", " ")
 
 
-def label_of(labels: Mapping[str, str] | None) -> Callable[[str], str]:
-    """`{{.Label "name"}}`: empty where there is none."""
+def make_label_getter(labels: Mapping[str, str] | None) -> Callable[[str], str]:
+    """Return the function behind `{{.Label "name"}}`, which gives "" for a missing label."""
     return lambda name: (labels or {}).get(name, "")
 
 
-def natural_order(name: str) -> list[tuple[int, str]]:
-    """A key for sorting."""
+def make_natural_key(name: str) -> list[tuple[int, str]]:
+    """Return a sort key in which digits compare as numbers: net2 comes before net10."""
     parts: list[tuple[int, str]] = []
     digits = ""
     for character in name + "\0":

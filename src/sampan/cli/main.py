@@ -49,8 +49,8 @@ GLOBAL_FLAGS = (
 )
 
 
-def tell_version() -> str:
-    """As `docker` a Docker's, like the engine's: programs refuse what looks older than some."""
+def get_version() -> str:
+    """Return our version; when called as `docker`, a Docker version, which programs compare."""
     if PROGRAM != "docker":
         return VERSION
     from sampan.wire.versions import REPORTED_VERSION
@@ -58,16 +58,16 @@ def tell_version() -> str:
     return REPORTED_VERSION
 
 
-def _version_line() -> str:
+def _format_version() -> str:
     if PROGRAM != "docker":
         return f"Sampan version {VERSION}\n"
     from sampan.lib import provenance
 
-    return f"Docker version {tell_version()}, build {provenance.commit()}\n"
+    return f"Docker version {get_version()}, build {provenance.commit()}\n"
 
 
 def find_verb(words: Sequence[str]) -> tuple[str, int]:
-    """The spelling of the verb that `words` begin with, and how many words it took."""
+    """Return the verb that `words` begin with and its number of words; ("", 0) for none."""
     for count in range(min(len(words), MOST_WORDS), 0, -1):
         spelling = " ".join(words[:count])
         spelling = ALIASES.get(spelling, spelling)
@@ -77,18 +77,19 @@ def find_verb(words: Sequence[str]) -> tuple[str, int]:
 
 
 def _reorder(words: list[str]) -> list[str]:
-    """`buildx --builder x build .` as `buildx build --builder x .`"""
-    from sampan.cli.commands.buildx.common import put_behind
+    """Turn `buildx --builder x build .` into `buildx build --builder x .`."""
+    from sampan.cli.commands.buildx.common import split_leading_flags
 
     if words[1] in {"-h", "--help"}:
         return words
-    rest, flags = put_behind(words[1:])
+    rest, flags = split_leading_flags(words[1:])
     _, taken = find_verb(["buildx", *rest])
     at = max(taken - 1, 0)
     return ["buildx", *rest[:at], *flags, *rest[at:]]
 
 
 def load(words: str) -> Command:
+    """Import the module of the verb `words`, and return its command."""
     module, _, name = VERBS[find_row(words)][0].partition(":")
     path = f"sampan.cli.commands.{module}"
     __import__(path)
@@ -96,48 +97,48 @@ def load(words: str) -> Command:
     return command
 
 
-def tls_files(flags: Flags, environment: dict[str, str]) -> TlsFiles | None:
+def find_tls_files(flags: Flags, environment: dict[str, str]) -> TlsFiles | None:
     verify = flags.on("tlsverify") or bool(environment.get("DOCKER_TLS_VERIFY"))
     if not (verify or flags.on("tls")):
         return None
-    from sampan.cli.config import default_directory
+    from sampan.cli.config import get_config_directory
     from sampan.client.transport import TlsFiles
 
-    folder = environment.get("DOCKER_CERT_PATH") or default_directory(environment)
+    folder = environment.get("DOCKER_CERT_PATH") or get_config_directory(environment)
     return TlsFiles(
         flags.text("tlscacert") or f"{folder}/ca.pem",
-        flags.text("tlscert") or _if_there(f"{folder}/cert.pem"),
-        flags.text("tlskey") or _if_there(f"{folder}/key.pem"),
+        flags.text("tlscert") or _keep_if_present(f"{folder}/cert.pem"),
+        flags.text("tlskey") or _keep_if_present(f"{folder}/key.pem"),
         verify=verify,
     )
 
 
-def _if_there(path: str) -> str:
-    """A client may do without a certificate of its own."""
+def _keep_if_present(path: str) -> str:
+    """Return the path if it exists, else "": a client may do without a certificate."""
     import os
 
     return path if os.access(path, os.F_OK) else ""
 
 
-def _without_verb(words: list[str]) -> int:
-    """Help, or the complaint about an unknown verb."""
-    from sampan.cli.usage import complain, group_help, root_help
+def _print_help_or_complain(words: list[str]) -> int:
+    """Print help, or complain about an unknown verb; return the exit status."""
+    from sampan.cli.usage import complain, format_group_help, format_root_help
 
     if not words:
-        sys.stdout.write(root_help(GLOBAL_FLAGS))
+        sys.stdout.write(format_root_help(GLOBAL_FLAGS))
         return 0
     count = next((count for count in (2, 1) if " ".join(words[:count]) in GROUPS), 0)
     group, rest = " ".join(words[:count]), words[count:]
     if group:
         if not rest or rest[0] in {"--help", "-h"}:
-            sys.stdout.write(group_help(group))
+            sys.stdout.write(format_group_help(group))
             return 0
         if rest[0].startswith("-"):
             raise FlagError(f"unknown flag: {rest[0]}")
     return complain(group, rest[0])
 
 
-def _flag_failure(words: str, usage: str, error: FlagError) -> int:
+def _report_flag_error(words: str, usage: str, error: FlagError) -> int:
     path = f"{PROGRAM} {words}".rstrip()
     sys.stderr.write(
         f"{error.message}\n\nUsage:  {path} {usage}\n\nRun '{path} --help' for more information\n"
@@ -145,7 +146,7 @@ def _flag_failure(words: str, usage: str, error: FlagError) -> int:
     return FLAG_STATUS
 
 
-def _count_failure(words: str, command: Command, complaint: str) -> int:
+def _report_argument_count(words: str, command: Command, complaint: str) -> int:
     path = f"{PROGRAM} {words}"
     look = "See" if command.most is None else "Run"
     sys.stderr.write(
@@ -155,7 +156,7 @@ def _count_failure(words: str, command: Command, complaint: str) -> int:
     return 1
 
 
-def _fail(words: str, command: Command, error: SampanError) -> int:
+def _report_failure(words: str, command: Command, error: SampanError) -> int:
     if isinstance(error, Exit):
         if error.message:
             sys.stderr.write(error.message + "\n")
@@ -178,24 +179,25 @@ def _run_verb(context: Context, words: str, arguments: list[str]) -> int:
             return command.run(context, Flags(()), arguments)
         flags, rest = parse(command.flags, arguments, interspersed=command.interspersed)
     except FlagError as error:
-        return _flag_failure(words, command.usage, error)
+        return _report_flag_error(words, command.usage, error)
     if flags.on("help"):
-        from sampan.cli.usage import verb_help
+        from sampan.cli.usage import format_verb_help
 
-        sys.stdout.write(verb_help(words, command))
+        sys.stdout.write(format_verb_help(words, command))
         return 0
     if complaint := command.count_complaint(len(rest)):
-        return _count_failure(words, command, complaint)
+        return _report_argument_count(words, command, complaint)
     context.words = words
     try:
         _check_trust(context, command, flags)
         return command.run(context, flags, rest)
     except SampanError as error:
         sys.stdout.flush()
-        return _fail(words, command, error)
+        return _report_failure(words, command, error)
 
 
-def single_host(flags: Flags) -> str:
+def read_host(flags: Flags) -> str:
+    """Return the value of -H, or "". Raises Exit for several, or for one beside --context."""
     hosts = flags.items("host")
     if len(hosts) > 1:
         raise Exit(1, "Specify only one -H")
@@ -211,7 +213,7 @@ def _check_log_level(flags: Flags) -> None:
 
 
 def _check_trust(context: Context, command: Command, flags: Flags) -> None:
-    """Who asks for signed images must not get others: signatures can't be checked here."""
+    """Refuse the command if the user asks for content trust: signatures can't be checked here."""
     if not any(flag.name == NO_TRUST for flag in command.flags):
         return
     wanted = context.environment.get("DOCKER_CONTENT_TRUST", "").lower() in {"1", "t", "true"}
@@ -225,11 +227,11 @@ def _check_trust(context: Context, command: Command, flags: Flags) -> None:
 
 
 def main(arguments: list[str], environment: dict[str, str]) -> int:
-    """Runs one command line and returns its exit status."""
+    """Run one command line and return its exit status."""
     try:
         flags, words = parse(GLOBAL_FLAGS, arguments, interspersed=False)
         if flags.on("version"):
-            sys.stdout.write(_version_line())
+            sys.stdout.write(_format_version())
             return 0
         if flags.on("help"):
             words = []
@@ -239,18 +241,18 @@ def main(arguments: list[str], environment: dict[str, str]) -> int:
             words = _reorder(words)
         verb, taken = find_verb(words)
         if not verb:
-            return _without_verb(words)
+            return _print_help_or_complain(words)
         _check_log_level(flags)
         context = Context(
             environment,
-            host=single_host(flags),
+            host=read_host(flags),
             chosen=flags.text("context"),
-            tls=tls_files(flags, environment),
+            tls=find_tls_files(flags, environment),
             config_dir=flags.text("config"),
             debug=flags.on("debug"),
         )
     except FlagError as error:
-        return _flag_failure("", "[OPTIONS] COMMAND [ARG...]", error)
+        return _report_flag_error("", "[OPTIONS] COMMAND [ARG...]", error)
     except Exit as error:
         sys.stderr.write(error.message + "\n")
         return error.status
@@ -258,7 +260,7 @@ def main(arguments: list[str], environment: dict[str, str]) -> int:
 
 
 def entry() -> int:
-    """The console script. Ends quietly when the reader of its output has gone."""
+    """Run the program on `sys.argv`; end quietly if the reader of its output has gone."""
     import os
 
     try:

@@ -27,7 +27,7 @@ PADDING = 3
 
 
 def align(lines: Sequence[Sequence[str]], *, least: int = MIN_WIDTH, gap: int = PADDING) -> str:
-    """Cells in columns; a column spans the lines next to each other that have it (tabwriter)."""
+    """Format cells in columns; a column spans the adjacent lines that have it, as in tabwriter."""
     widths: list[list[int]] = [[] for _ in lines]
     _measure(lines, widths, (0, len(lines)), 0, (least, gap))
     return "".join(
@@ -46,7 +46,7 @@ def _measure(
     column: int,
     room: tuple[int, int],
 ) -> None:
-    """Fills in the widths of `column` and those to its right, for the lines of `span`."""
+    """Add the widths of `column` and those to its right to `widths`, for the lines of `span`."""
     row, end = span
     least, gap = room
     while row < end:
@@ -64,7 +64,7 @@ def _measure(
 
 
 class Listing:
-    """What a listing verb prints: `fields` are the default table's columns."""
+    """The columns of a listing verb; `fields` are those of the default table."""
 
     __slots__ = ("columns", "fields", "type_name")
 
@@ -74,62 +74,64 @@ class Listing:
         self.fields = fields
 
     def text(self, items: Iterable[object], format_text: str = "", *, strict: bool = False) -> str:
-        """The whole output. Raises Exit for a bad template; `strict` also without any item."""
+        """Format the items. Raises Exit for a bad template; with `strict` also without items."""
         format_text = format_text.strip()
         if format_text in {"", "table"}:
-            return self._default_table(items)
+            return self._format_default_table(items)
         if format_text == "json":
-            return "".join(record.to_json() + "\n" for record in self._records(items))
-        return self._templated(items, format_text, strict=strict)
+            return "".join(record.to_json() + "\n" for record in self._make_records(items))
+        return self._render_template(items, format_text, strict=strict)
 
-    def _default_table(self, items: Iterable[object]) -> str:
+    def _format_default_table(self, items: Iterable[object]) -> str:
         chosen = [self.columns[name] for name in self.fields]
         lines = [[str(heading) for heading, _ in chosen]]
         lines += [[str(value(item)) for _, value in chosen] for item in items]
         return align(lines)
 
-    def _records(self, items: Iterable[object]) -> list[Record]:
+    def _make_records(self, items: Iterable[object]) -> list[Record]:
         from sampan.lib.gotemplate.values import Record
 
         return [Record(self.type_name, self.columns, item) for item in items]
 
-    def _templated(self, items: Iterable[object], format_text: str, *, strict: bool) -> str:
+    def _render_template(self, items: Iterable[object], format_text: str, *, strict: bool) -> str:
         is_table = format_text.startswith("table ")
         body = format_text[5:].strip() if is_table else format_text
         template = parse_template(unescape(body), offset=6 if is_table else 0)
-        rows = [render(template, record) for record in self._records(items)]
+        rows = [render(template, record) for record in self._make_records(items)]
         if not is_table and (rows or not strict):
             return "".join(row + "\n" for row in rows)
-        heading = render(template, self._headings())
+        heading = render(template, self._make_heading_record())
         if not is_table:
             return ""
         return align([row.split("\t") for row in [heading, *rows]])
 
-    def _headings(self) -> Record:
+    def _make_heading_record(self) -> Record:
         from sampan.lib.gotemplate.values import Record
 
-        columns = {name: ("", _constant(heading)) for name, (heading, _) in self.columns.items()}
+        columns = {
+            name: ("", _make_constant(heading)) for name, (heading, _) in self.columns.items()
+        }
         return Record(self.type_name, columns, None)
 
 
-def _constant(value: object) -> Callable[[object], object]:
+def _make_constant(value: object) -> Callable[[object], object]:
     return lambda _item: value
 
 
 def render_document(document: dict[str, Any], text: str, name: str = "") -> str:
     """Render the template `text`, called `name`, over one of the API's documents. Raises Exit."""
-    from sampan.cli.shapes import typed
+    from sampan.cli.shapes import to_go_value
     from sampan.lib.gotemplate.nodes import TemplateError
 
     template = parse_template(unescape(text), name=name, status=TEMPLATE_STATUS)
     try:
-        return template.render(typed(document))
+        return template.render(to_go_value(document))
     except TemplateError as error:
         raise Exit(1, f"\n{error}") from error
 
 
 def unescape(text: str) -> str:
-    """The two escapes that shells leave alone in formats."""
+    """Replace the escapes for tab and newline, which shells leave alone in formats."""
     return text.replace("\\t", "\t").replace("\\n", "\n")
 
 

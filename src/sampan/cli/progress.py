@@ -21,8 +21,8 @@ BAR_WIDTH = 50
 NARROW = 110
 
 
-def progress_text(detail: dict[str, Any], columns: int, now_s: float) -> str:
-    """ "[====>    ]  1.2MB/3.4MB", or "1.2MB" while the total is unknown."""
+def format_progress(detail: dict[str, Any], columns: int, now_s: float) -> str:
+    """Return "[====>    ]  1.2MB/3.4MB", or "1.2MB" while the total is unknown."""
     current, total = detail.get("current") or 0, detail.get("total") or 0
     if current <= 0 and total <= 0:
         return ""
@@ -59,25 +59,25 @@ class Screen:
         detail = message.get("progressDetail") or {}
         if not identity:
             self._rows.clear()
-            self._out.write(self._line(message, detail) + "\n")
+            self._out.write(self._format_line(message, detail) + "\n")
             return
         if identity not in self._rows:
             self._rows[identity] = len(self._rows)
             self._out.write("\n")
         above = len(self._rows) - self._rows[identity]
-        text = self._line(message, detail)
+        text = self._format_line(message, detail)
         self._out.write(f"\033[{above}A\r\033[2K{text}\r\033[{above}B")
 
-    def _line(self, message: dict[str, Any], detail: dict[str, Any]) -> str:
+    def _format_line(self, message: dict[str, Any], detail: dict[str, Any]) -> str:
         identity = message.get("id") or ""
         prefix = f"{identity}: " if identity else ""
         text = f"{prefix}{message.get('status', '')}"
-        bar = progress_text(detail, self._columns, time.time())
+        bar = format_progress(detail, self._columns, time.time())
         return f"{text} {bar}".rstrip() if bar else text
 
 
-def _plain(message: dict[str, Any]) -> str:
-    """The line for a log, "" for the ticks between two states."""
+def _format_plain(message: dict[str, Any]) -> str:
+    """Return a message's line for a log, or "" for a tick between two states."""
     detail = message.get("progressDetail") or {}
     if (detail.get("current") or detail.get("total")) and not detail.get("units"):
         return ""
@@ -89,12 +89,12 @@ def show_progress(
     messages: Iterable[dict[str, Any]],
     out: TextIO | None,
 ) -> None:
-    """Shows all messages on `out` (None: nowhere). Raises Exit with an error's code and text."""
+    """Show all messages on `out` (None: nowhere). Raises Exit for an error among them."""
     screen = None
     if out is not None and out.isatty():
-        from sampan.cli.terminal import size
+        from sampan.cli.terminal import get_size
 
-        screen = Screen(out, size(out.fileno())[1] or 80)
+        screen = Screen(out, get_size(out.fileno())[1] or 80)
     for message in messages:
         if "error" in message or "errorDetail" in message:
             _fail(message)
@@ -112,7 +112,7 @@ def _show(message: dict[str, Any], out: TextIO, screen: Screen | None) -> None:
         if screen is not None:
             screen.show(message)
         else:
-            out.write(_plain(message))
+            out.write(_format_plain(message))
 
 
 def _fail(message: dict[str, Any]) -> None:

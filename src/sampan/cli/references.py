@@ -25,8 +25,8 @@ class BadReference(InvalidArgument):
     """Not an image reference; the message is Docker's."""
 
 
-def split(text: str) -> tuple[str, str]:
-    """The canonical name, and the tag or digest ("" when there is neither)."""
+def split_reference(text: str) -> tuple[str, str]:
+    """Return an image's canonical name, and its tag or digest or "". Raises BadReference."""
     if len(text) == 64 and _HEX.issuperset(text):
         raise BadReference(
             f"invalid repository name ({text}), cannot specify 64-byte hexadecimal strings"
@@ -50,7 +50,7 @@ def _split_tag(text: str) -> tuple[str, str]:
 
 
 def split_domain(name: str) -> tuple[str, str]:
-    """The registry's host and the path below it."""
+    """Return the registry's host and the repository's path there."""
     first, slash, rest = name.partition("/")
     is_domain = slash and (
         "." in first or ":" in first or first == "localhost" or first.lower() != first
@@ -79,30 +79,31 @@ def _is_digest(text: str) -> bool:
     return bool(algorithm and colon) and len(digits) >= 32 and _HEX.issuperset(digits)
 
 
-def familiar(name: str) -> str:
-    """How people write it: without the default domain and `library/`."""
+def shorten_name(name: str) -> str:
+    """Return a canonical name without the default domain and `library/`."""
     return name.removeprefix(f"{DEFAULT_DOMAIN}/").removeprefix("library/")
 
 
-def join(name: str, label: str) -> str:
-    """A name with its tag or digest."""
+def join_reference(name: str, label: str) -> str:
+    """Return the name with its tag or digest."""
     if not label:
         return name
     return f"{name}@{label}" if ":" in label else f"{name}:{label}"
 
 
-def auth_key(name: str) -> str:
-    """The key of the registry's credentials in the configuration file."""
+def get_auth_key(name: str) -> str:
+    """Return the key under which config.json keeps the login for an image's registry."""
     domain, _ = split_domain(name)
     return INDEX_KEY if domain == DEFAULT_DOMAIN else domain
 
 
-def platform_json(text: str) -> str:
+def encode_platform(text: str) -> str:
+    """Encode os[/arch[/variant]] as the JSON that queries take since API 1.48."""
     from sampan.lib.jsontext import encode
 
     return encode(dict(zip(NAMES, text.lower().split("/"), strict=False)))
 
 
-def platform_query(text: str) -> list[tuple[str, str]]:
-    """Nothing for ""."""
-    return [("platform", platform_json(text))] if text else []
+def make_platform_query(text: str) -> list[tuple[str, str]]:
+    """Return the query parameter for a `--platform` value, or none for ""."""
+    return [("platform", encode_platform(text))] if text else []

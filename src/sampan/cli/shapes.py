@@ -1,8 +1,8 @@
-"""Which JSON objects of the API are maps on Go's side, and what absent members stand for.
+"""The Go types of the API's JSON objects, and the values that absent members stand for.
 
 Docker runs an inspect template over typed values first: nil slices print as `[]`, nil maps as
-`map[]`, members left out because they are empty still exist. JSON alone can't tell a struct from
-a map, so the names of the maps are listed here.
+`map[]`, and members that were left out as empty still exist. JSON alone can't tell a struct from a
+map, so the names of the maps are listed here.
 """
 
 from __future__ import annotations
@@ -146,37 +146,37 @@ IMAGE_CONFIG = (
 )
 
 
-def _null(key: str) -> object:
+def _make_nil(key: str) -> object:
     if key in LISTS:
         return NilList()
     return NilMap() if key in MAPS else None
 
 
-def typed(value: object, key: str = "", parent: str = "") -> object:
-    """The decoded JSON as a template sees it; `key` is the member that holds it, in `parent`."""
+def to_go_value(value: object, key: str = "", parent: str = "") -> object:
+    """Convert decoded JSON to Go's types for a template; it is the member `key` of `parent`."""
     if value is None:
-        return _null(key)
+        return _make_nil(key)
     if isinstance(value, list):
-        return [typed(member, key, parent) for member in value]
+        return [to_go_value(member, key, parent) for member in value]
     if not isinstance(value, dict):
         return value
     if key in MAPS or (key, parent) == ("Config", "LogConfig"):
-        return {name: typed(member) for name, member in value.items()}
+        return {name: to_go_value(member) for name, member in value.items()}
     names = [name for name in ORDER.get(key, ()) if name in value]
     names += [name for name in value if name not in names]
-    members = {name: typed(value[name], name, key) for name in names}
+    members = {name: to_go_value(value[name], name, key) for name in names}
     if not key and "RootFS" in value and value.get("Config"):
-        members["Config"] = _image_config(value["Config"])
-    return GoStruct(members, _defaults(key, members))
+        members["Config"] = _convert_image_config(value["Config"])
+    return GoStruct(members, _list_defaults(key, members))
 
 
-def _image_config(config: Mapping[str, object]) -> GoStruct:
-    """What is empty can be asked for, and isn't printed with the rest."""
-    members = {name: typed(value, name, "Config") for name, value in config.items()}
+def _convert_image_config(config: Mapping[str, object]) -> GoStruct:
+    """Convert an image's Config; its empty members can be named, but aren't printed."""
+    members = {name: to_go_value(value, name, "Config") for name, value in config.items()}
     shown = {name: members[name] for name in IMAGE_CONFIG if config.get(name)}
-    return GoStruct(shown, {**_defaults("Config", shown), **members})
+    return GoStruct(shown, {**_list_defaults("Config", shown), **members})
 
 
-def _defaults(key: str, members: Mapping[str, object]) -> dict[str, object]:
+def _list_defaults(key: str, members: Mapping[str, object]) -> dict[str, object]:
     spelled = {go: members[name] for go, name in SPELLINGS.items() if name in members}
     return {**ABSENT.get(key, {}), **spelled}

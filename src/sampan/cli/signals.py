@@ -1,7 +1,7 @@
-"""Signals passed on: ours to the container's process, our window's size to its terminal.
+"""Forwards our signals to a container's process, and our window's size to its terminal.
 
-`_signal` is what `signal` wraps: that makes enumerations of it, which takes longer than all the
-rest of `run` needs to load.
+It uses `_signal`, because `signal` builds enumerations, which takes longer than loading all the
+rest of `run`.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ RESIZE_PAUSE_S = 0.01
 
 
 def forward_to(client: Client, container: str) -> None:
-    """From now on our signals go to the container. Failures are silent: it may have ended."""
+    """Send our signals to the container from now on, ignoring failures: it may have ended."""
 
     def handle(number: int, _frame: FrameType | None) -> None:
         from signal import Signals
@@ -61,9 +61,10 @@ def forward_to(client: Client, container: str) -> None:
 
 
 def _resize(client: Client, path: str, *, more: int = 0) -> bool:
-    from sampan.cli.terminal import size
+    """Send our terminal's size, plus `more`, to the path; return false if the request fails."""
+    from sampan.cli.terminal import get_size
 
-    rows, columns = size(1)
+    rows, columns = get_size(1)
     if not rows and not columns:
         return True
     try:
@@ -74,11 +75,10 @@ def _resize(client: Client, path: str, *, more: int = 0) -> bool:
 
 
 def follow_window(client: Client, path: str, *, redraw: bool = False) -> None:
-    """Sets the terminal behind `path` (".../resize") to our size, now and on each change.
+    """Keep the terminal behind `path` (".../resize") at our size, now and on each change.
 
-    `redraw` sets another size first: programs draw their screen again when the size changes.
-
-    A process that has only just been started may not have its terminal yet: tried again shortly.
+    `redraw` sets another size first, which makes programs draw their screen again. The first
+    request is retried, since a process that has just started may not have its terminal yet.
     """
     if redraw:
         _resize(client, path, more=1)

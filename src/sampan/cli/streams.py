@@ -1,4 +1,4 @@
-"""A container's output on ours.
+"""Copies a container's output to our standard output and error.
 
 Without a terminal the engine sends frames: an 8-byte header (stream, three zeros, the payload's
 length), then the payload. The payload goes to descriptor 1 or 2 as it comes, without waiting for
@@ -32,8 +32,8 @@ def write_all(descriptor: int, data: bytes) -> None:
             select.select([], [descriptor], [])
 
 
-class Demultiplexer:
-    """Sends a byte stream's parts where they belong; a frame may come in any number of parts."""
+class FrameWriter:
+    """A writer of framed output to descriptors 1 and 2; a frame may come in many parts."""
 
     __slots__ = ("_error", "_header", "_left", "_stream")
 
@@ -44,7 +44,7 @@ class Demultiplexer:
         self._error = b""
 
     def feed(self, data: bytes) -> None:
-        """Raises Exit when the engine reports a failure inside the stream."""
+        """Write the payload in these bytes. Raises Exit if the engine reports a failure in them."""
         while data:
             if not self._left:
                 missing = HEADER_SIZE - len(self._header)
@@ -71,11 +71,11 @@ class Demultiplexer:
 
 
 def copy_output(chunks: Iterable[bytes], *, framed: bool) -> None:
-    """Copies until the stream ends. Raises Exit; see Demultiplexer."""
+    """Copy a container's output to ours until it ends. Raises Exit for a failure in it."""
     if not framed:
         for chunk in chunks:
             write_all(STDOUT, chunk)
         return
-    frames = Demultiplexer()
+    frames = FrameWriter()
     for chunk in chunks:
         frames.feed(chunk)

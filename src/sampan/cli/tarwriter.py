@@ -18,9 +18,9 @@ END = bytes(2 * BLOCK)
 
 
 class Packer:
-    """Turns files into members. Hard links within one stream stay links.
+    """A writer of files as tar members. Hard links within one stream stay links.
 
-    `owner` overrides the files' owners (build contexts belong to root).
+    `owner` overrides the files' owners.
     """
 
     def __init__(self, *, owner: tuple[int, int] | None = None) -> None:
@@ -28,7 +28,7 @@ class Packer:
         self._seen: dict[tuple[int, int], str] = {}
 
     def file(self, path: str, name: str, *, follow: bool = False) -> Iterator[bytes]:
-        """The member for one file or directory (without what is in it); nothing for a socket."""
+        """Yield the member of one file, or of a directory without its content; skip a socket."""
         found = os.stat(path) if follow else os.lstat(path)
         kind = kind_of(found)
         if kind is None:
@@ -45,7 +45,7 @@ class Packer:
         entry = entry_of(name, found, kind, link=link, owner=self._owner, in_seconds=True)
         yield header(entry)
         if kind is Kind.REGULAR:
-            yield from _content(path, found.st_size)
+            yield from _read_padded(path, found.st_size)
 
     def tree(self, root: str, prefix: str) -> Iterator[bytes]:
         """Yield the members of everything below `root`, sorted, with `prefix` before the names."""
@@ -57,8 +57,8 @@ class Packer:
                 yield from self.tree(entry.path, f"{prefix}{entry.name}/")
 
 
-def _content(path: str, size: int) -> Iterator[bytes]:
-    """Exactly `size` bytes: the header is out already, whatever happens to the file meanwhile."""
+def _read_padded(path: str, size: int) -> Iterator[bytes]:
+    """Yield exactly `size` bytes, as the header promised, and the padding to a whole block."""
     left = size
     with open(path, "rb", buffering=0) as file:
         while left:
@@ -69,7 +69,7 @@ def _content(path: str, size: int) -> Iterator[bytes]:
         yield bytes(-size % BLOCK)
 
 
-def bytes_member(name: str, data: bytes, *, mode: int = 0o600) -> Iterator[bytes]:
-    """A file made of `data`."""
+def pack_bytes(name: str, data: bytes, *, mode: int = 0o600) -> Iterator[bytes]:
+    """Yield the tar member of a file with this content."""
     yield header(Entry(name=name, mode=mode, size_bytes=len(data)))
     yield data + bytes(-len(data) % BLOCK)

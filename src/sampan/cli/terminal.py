@@ -16,8 +16,8 @@ DEFAULT_KEYS = "ctrl-p,ctrl-q"
 _CONTROL = {"@": 0, "[": 27, "\\": 28, "]": 29, "^": 30, "_": 31}
 
 
-def size(descriptor: int) -> tuple[int, int]:
-    """Rows and columns, (0, 0) when unknown."""
+def get_size(descriptor: int) -> tuple[int, int]:
+    """Return a terminal's rows and columns, or (0, 0) if they are unknown."""
     try:
         found = os.get_terminal_size(descriptor)
     except OSError:
@@ -26,7 +26,7 @@ def size(descriptor: int) -> tuple[int, int]:
 
 
 class RawMode:
-    """Input byte by byte, without echo or signals from keys; put back on leaving."""
+    """A context in which input comes byte by byte, without echo or signals from keys."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -62,7 +62,7 @@ class RawMode:
 
 
 def parse_keys(text: str) -> bytes:
-    """ "ctrl-p,ctrl-q" or "a,ctrl-x" as the bytes they send. Raises InvalidArgument."""
+    """Return the bytes that keys such as "ctrl-p,ctrl-q" send. Raises InvalidArgument."""
     keys = bytearray()
     for key in text.split(","):
         name = key.lower()
@@ -78,14 +78,14 @@ def parse_keys(text: str) -> bytes:
 
 
 class DetachKeys:
-    """Watches typed bytes for the sequence; a broken-off sequence is passed on."""
+    """A filter that watches typed bytes for the detach keys; a partial sequence is passed on."""
 
     def __init__(self, keys: bytes) -> None:
         self._keys = keys
         self._seen = 0
 
     def filter(self, data: bytes) -> tuple[bytes, bool]:
-        """What to send on, and whether the user detached."""
+        """Return the bytes to send on, and whether the user has detached."""
         if not self._keys:
             return data, False
         out = bytearray()

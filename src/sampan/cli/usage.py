@@ -1,4 +1,7 @@
-"""Help texts and usage lines, made from the verbs' own tables."""
+"""Help texts from the verbs' tables, and the complaint about an unknown command.
+
+For Docker's commands that Sampan doesn't have, the complaint says so instead of suggesting a typo.
+"""
 
 from __future__ import annotations
 
@@ -49,11 +52,11 @@ NOT_BUILT = {
 }
 
 
-def usage_line(words: str, command: Command) -> str:
+def format_usage_line(words: str, command: Command) -> str:
     return f"Usage:  {PROGRAM} {words} {command.usage}".rstrip()
 
 
-def _explanation(flag: Flag) -> str:
+def _format_explanation(flag: Flag) -> str:
     if flag.shown:
         return f"{flag.text} (default {flag.shown})"
     if flag.default in (None, "", False, 0):
@@ -65,41 +68,41 @@ def _explanation(flag: Flag) -> str:
     return f"{flag.text} (default {flag.default})"
 
 
-def flag_lines(flags: Sequence[Flag]) -> list[str]:
+def format_flag_lines(flags: Sequence[Flag]) -> list[str]:
     shown = sorted((flag for flag in flags if not flag.hidden), key=lambda flag: flag.name)
-    return option_lines([(_head(flag), _explanation(flag)) for flag in shown])
+    return option_lines([(_format_head(flag), _format_explanation(flag)) for flag in shown])
 
 
-def _head(flag: Flag) -> str:
+def _format_head(flag: Flag) -> str:
     kind = {"bool": "", "swap": "bytes"}.get(flag.kind, flag.kind)
     return option_head(flag.name, flag.short, kind)
 
 
-def _spellings(row: str) -> list[str]:
+def _list_spellings_of(row: str) -> list[str]:
     mains = [words for words, verb in list_spellings().items() if verb == row]
     managed = [words for words in mains if " " in words]
     aliases = [words for words, main in ALIASES.items() if main in mains]
     return managed + aliases + [words for words in mains if " " not in words]
 
 
-def verb_help(words: str, command: Command) -> str:
+def format_verb_help(words: str, command: Command) -> str:
     row = find_row(words)
-    parts = [usage_line(words, command), "", command.description or VERBS[row][1]]
-    spellings = _spellings(row)
+    parts = [format_usage_line(words, command), "", command.description or VERBS[row][1]]
+    spellings = _list_spellings_of(row)
     if len(spellings) > 1:
         names = ", ".join(f"{PROGRAM} {spelling}" for spelling in spellings)
         parts += ["", "Aliases:", f"  {names}"]
     if any(not flag.hidden for flag in command.flags):
-        parts += ["", "Options:", *flag_lines(command.flags)]
+        parts += ["", "Options:", *format_flag_lines(command.flags)]
     return "\n".join(parts) + "\n"
 
 
-def _command_lines(verbs: Sequence[tuple[str, str]]) -> list[str]:
+def _format_command_lines(verbs: Sequence[tuple[str, str]]) -> list[str]:
     width = max(11, max(len(name) for name, _ in verbs) + 1)
     return [f"  {name.ljust(width)} {summary}" for name, summary in verbs]
 
 
-def group_help(group: str) -> str:
+def format_group_help(group: str) -> str:
     known = {**GROUPS, **{words: VERBS[row][1] for words, row in list_spellings().items()}}
     verbs = [
         (words.removeprefix(f"{group} "), summary)
@@ -113,7 +116,7 @@ def group_help(group: str) -> str:
             GROUPS[group],
             "",
             "Commands:",
-            *_command_lines(verbs),
+            *_format_command_lines(verbs),
             "",
             f"Run '{PROGRAM} {group} COMMAND --help' for more information on a command.",
             "",
@@ -121,7 +124,7 @@ def group_help(group: str) -> str:
     )
 
 
-def root_help(flags: Sequence[Flag]) -> str:
+def format_root_help(flags: Sequence[Flag]) -> str:
     common = list(COMMON)
     others = sorted(
         words
@@ -138,16 +141,18 @@ def root_help(flags: Sequence[Flag]) -> str:
             "A Docker-compatible container platform",
             "",
             "Common Commands:",
-            *_command_lines([(words, VERBS[words][1]) for words in common]),
+            *_format_command_lines([(words, VERBS[words][1]) for words in common]),
             "",
             "Management Commands:",
-            *_command_lines([(name, text) for name, text in GROUPS.items() if " " not in name]),
+            *_format_command_lines(
+                [(name, text) for name, text in GROUPS.items() if " " not in name]
+            ),
             "",
             "Commands:",
-            *_command_lines([(words, VERBS[words][1]) for words in others]),
+            *_format_command_lines([(words, VERBS[words][1]) for words in others]),
             "",
             "Global Options:",
-            *flag_lines(flags),
+            *format_flag_lines(flags),
             "",
             f"Run '{PROGRAM} COMMAND --help' for more information on a command.",
             "",
@@ -156,7 +161,7 @@ def root_help(flags: Sequence[Flag]) -> str:
 
 
 def find_nearest(word: str, known: Iterable[str]) -> str:
-    """The one of `known` that `word` was probably meant to be; "" for none."""
+    """Return the word in `known` that `word` was probably meant to be, or ""."""
     from difflib import get_close_matches
 
     known = list(known)
@@ -165,20 +170,20 @@ def find_nearest(word: str, known: Iterable[str]) -> str:
 
 
 def suggest(path: str, word: str, known: Iterable[str]) -> str:
-    """A line that names the nearest command, with an empty line before it; "" for none."""
+    """Return a "Did you mean" line after an empty line, or "" if no command is near."""
     nearest = find_nearest(word, known)
     return f"\nDid you mean '{path} {nearest}'?\n" if nearest else ""
 
 
 def _list_words(group: str) -> list[str]:
-    """What may follow the program's name, or that of a group."""
+    """Return the commands that may follow the program's name, or a group's."""
     spellings = [*GROUPS, *list_spellings(), *ALIASES]
     found = [words.rpartition(" ") for words in spellings if words[0] != "_"]
     return [word for before, _, word in found if before == group]
 
 
 def complain(group: str, word: str) -> int:
-    """About `word` after `group` ("" for the program itself). Returns the exit status."""
+    """Report the unknown `word` after `group` ("" for the program); return the exit status."""
     words = f"{group} {word}".lstrip()
     if reason := NOT_BUILT.get(words) or NOT_BUILT.get(group):
         sys.stderr.write(f"{PROGRAM} {words}: {reason}\n")

@@ -446,7 +446,7 @@ GROUPS = {
 
 
 def find_row(spelling: str) -> str:
-    """The verb that `spelling` ("container run") is listed for, as VERBS has it; "" for none."""
+    """Return the key in VERBS for a spelling such as "container run", or ""."""
     if spelling in VERBS:
         return spelling
     if spelling in MORE:
@@ -459,7 +459,7 @@ def find_row(spelling: str) -> str:
 
 
 def list_spellings() -> dict[str, str]:
-    """Every spelling that is a command of its own -> its verb in VERBS."""
+    """Return the key in VERBS for every spelling that is a command of its own."""
     managed = (f"{group} {verb}" for group in _OF_MODULE for verb in VERBS if " " not in verb)
     found = {words: words for words in VERBS} | MORE
     return found | {words: row for words in managed if (row := find_row(words))}

@@ -8,7 +8,7 @@ An error status becomes an EngineError with the engine's message.
 from __future__ import annotations
 
 from sampan.client.errors import ConnectFailed, EmptyName, EngineError, UpgradeRefused
-from sampan.client.exchange import Response, query_text, send
+from sampan.client.exchange import Response, encode_query, send
 from sampan.client.transport import Endpoint, dial
 from sampan.lib.jsontext import NotJson, decode, decode_stream, encode
 
@@ -66,14 +66,14 @@ class Client:
         expect: int = 0,
         meanwhile: Callable[[], object] | None = None,
     ) -> Response:
-        """Sends and waits for the header of the response. Raises EngineError from 400 on.
+        """Send a request and wait for the response's header. Raises EngineError from status 400 on.
 
-        `meanwhile` is called while the engine works.
+        `meanwhile` is called while the engine works. Any status but `expect` raises UpgradeRefused.
         """
         noun, slash, rest = path[1:].partition("/")
         if slash and (not rest or rest.startswith("/")):
             raise EmptyName(noun)
-        text = query_text(query)
+        text = encode_query(query)
         target = f"{self._prefix}{path}?{text}" if text else self._prefix + path
         stream = dial(self.endpoint)
         try:
@@ -86,7 +86,7 @@ class Client:
             raise
         self.engine = response.headers.get("server", "")
         if response.status >= 400:
-            raise failure_of(response)
+            raise read_failure(response)
         if expect and response.status != expect:
             response.close()
             raise UpgradeRefused(response.status)
@@ -100,7 +100,7 @@ class Client:
         headers: Mapping[str, str | list[str]],
         body: bytes | Iterable[bytes] | None,
     ) -> Response | None:
-        """The response, if it came before the end of the request."""
+        """Write the request; return the response if the engine answered before the body's end."""
         try:
             send(stream, method, target, headers, body)
         except OSError as error:
@@ -113,6 +113,7 @@ class Client:
         return None
 
     def get(self, path: str, query: Query = ()) -> Any:
+        """Send a GET request, and return the decoded JSON."""
         return decode(self.call("GET", path, query=query).read())
 
     def find(self, path: str, query: Query = ()) -> Any:
@@ -125,14 +126,14 @@ class Client:
             return None
 
     def post(self, path: str, query: Query = (), body: object = None) -> Any:
-        """Posts `body` as JSON (None: no body at all); the decoded answer, None when empty."""
+        """Post `body` as JSON (None: no body), and return the decoded answer, or None if empty."""
         answer = self.post_raw(path, query, body).read()
         return decode(answer) if answer.strip() else None
 
     def post_raw(self, path: str, query: Query = (), body: object = None) -> Response:
         if body is None:
             return self.call("POST", path, query=query)
-        data = json_body(body)
+        data = encode_body(body)
         return self.call("POST", path, query=query, headers={"Content-Type": JSON_TYPE}, body=data)
 
     def delete(self, path: str, query: Query = ()) -> Any:
@@ -140,7 +141,7 @@ class Client:
         return decode(answer) if answer.strip() else None
 
     def objects(self, response: Response) -> Iterator[Any]:
-        """The JSON objects of a progress or event stream, as they come."""
+        """Yield the JSON objects of a progress or event stream as they come."""
         return decode_stream(response.chunks())
 
     def hijack(
@@ -150,12 +151,12 @@ class Client:
         body: object = None,
         meanwhile: Callable[[], object] | None = None,
     ) -> Hijacked:
-        """Posts and takes the connection over as a raw stream. Raises UpgradeRefused."""
+        """Post a request and take the connection over as a raw stream. Raises UpgradeRefused."""
         headers = {"Connection": "Upgrade", "Upgrade": "tcp", "Content-Type": "text/plain"}
         data = None
         if body is not None:
             headers["Content-Type"] = JSON_TYPE
-            data = json_body(body)
+            data = encode_body(body)
         response = self.call(
             "POST", path, query=query, headers=headers, body=data, expect=101, meanwhile=meanwhile
         )
@@ -163,8 +164,8 @@ class Client:
         return Hijacked(stream, early, response.headers.get("content-type", ""))
 
 
-def json_body(body: object) -> bytes:
-    """Bytes that aren't UTF-8 (of a variable, say) go as unknown characters, as Go sends them."""
+def encode_body(body: object) -> bytes:
+    """Encode JSON; bytes that aren't UTF-8 become replacement characters, as in Go."""
     text = encode(body)
     try:
         return text.encode() + b"\n"
@@ -173,8 +174,8 @@ def json_body(body: object) -> bytes:
         return "".join(signs).encode() + b"\n"
 
 
-def failure_of(response: Response) -> EngineError:
-    """Reads an error response's body into the error it tells of."""
+def read_failure(response: Response) -> EngineError:
+    """Read an error response's body, and return it as an EngineError."""
     body = response.read()
     detail = body.decode("utf-8", "replace").strip()
     if response.headers.get("content-type", "") == JSON_TYPE:

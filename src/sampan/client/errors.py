@@ -1,7 +1,4 @@
-"""How talking to an engine fails.
-
-The message of each is what a user reads, in the wording scripts know from Docker.
-"""
+"""The failures of requests to an engine, with the messages that scripts know from Docker."""
 
 from sampan.errors import InvalidArgument, SampanError, Unavailable
 from sampan.lib.called import PROGRAM, TITLE

@@ -21,7 +21,7 @@ _SAFE = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012345678
 
 
 def quote(text: str, safe: str = "") -> str:
-    """Percent-encoding of everything but unreserved characters and `safe`."""
+    """Percent-encode everything but unreserved characters and those in `safe`."""
     if _SAFE.issuperset(text):
         return text
     return "".join(
@@ -32,7 +32,7 @@ def quote(text: str, safe: str = "") -> str:
     )
 
 
-def query_text(query: Iterable[tuple[str, str]]) -> str:
+def encode_query(query: Iterable[tuple[str, str]]) -> str:
     return "&".join(f"{quote(name)}={quote(value)}" for name, value in query)
 
 
@@ -43,8 +43,9 @@ def send(
     headers: Mapping[str, str | list[str]],
     body: bytes | Iterable[bytes] | None,
 ) -> None:
-    """Writes the request; an iterable body goes out chunked, piece by piece. A header with a list
-    of values goes out once for each."""
+    """Write a request. An iterable body is sent chunked, and a list of values repeats its
+    header.
+    """
     head = [f"{method} {target} HTTP/1.1"]
     for name, value in headers.items():
         head += [f"{name}: {one}" for one in (value if isinstance(value, list) else (value,))]
@@ -84,7 +85,7 @@ class Response:
             self.headers[name.strip().lower()] = value.strip()
         self._bodiless = method == "HEAD" or self.status in {204, 304}
 
-    def _more(self) -> bytes:
+    def _receive(self) -> bytes:
         try:
             return self._stream.recv(_CHUNK)
         except OSError as error:
@@ -92,7 +93,7 @@ class Response:
 
     def _read_head(self) -> bytes:
         while (end := self._buffer.find(b"\r\n\r\n")) < 0:
-            data = self._more()
+            data = self._receive()
             if not data:
                 raise ConnectFailed("the daemon closed the connection", "EOF")
             self._buffer += data
@@ -102,49 +103,49 @@ class Response:
         return head
 
     def chunks(self) -> Iterator[bytes]:
-        """The body as it comes. Closes the stream at its end."""
+        """Yield the body as it comes, and close the stream at its end."""
         try:
             if self._bodiless:
                 return
             if self.headers.get("transfer-encoding", "").lower() == "chunked":
-                yield from self._chunked()
+                yield from self._read_chunked()
             elif "content-length" in self.headers:
-                yield from self._fixed(int(self.headers["content-length"]))
+                yield from self._read_fixed(int(self.headers["content-length"]))
             else:
-                yield from self._until_closed()
+                yield from self._read_until_closed()
         finally:
             self.close()
 
-    def _chunked(self) -> Iterator[bytes]:
+    def _read_chunked(self) -> Iterator[bytes]:
         while True:
-            size = int(self._line().partition(b";")[0], 16)
+            size = int(self._read_line().partition(b";")[0], 16)
             if size == 0:
-                while self._line():
+                while self._read_line():
                     continue
                 return
-            yield from self._fixed(size)
-            self._line()
+            yield from self._read_fixed(size)
+            self._read_line()
 
-    def _line(self) -> bytes:
+    def _read_line(self) -> bytes:
         while (end := self._buffer.find(b"\r\n")) < 0:
-            data = self._more()
+            data = self._receive()
             if not data:
                 raise ConnectFailed("the daemon closed the connection", "unexpected EOF")
             self._buffer += data
         line, self._buffer = self._buffer[:end], self._buffer[end + 2 :]
         return line
 
-    def _fixed(self, size: int) -> Iterator[bytes]:
+    def _read_fixed(self, size: int) -> Iterator[bytes]:
         while size > 0:
-            data = self._buffer or self._more()
+            data = self._buffer or self._receive()
             if not data:
                 raise ConnectFailed("the daemon closed the connection", "unexpected EOF")
             part, self._buffer = data[:size], data[size:]
             size -= len(part)
             yield part
 
-    def _until_closed(self) -> Iterator[bytes]:
-        while data := self._buffer or self._more():
+    def _read_until_closed(self) -> Iterator[bytes]:
+        while data := self._buffer or self._receive():
             self._buffer = b""
             yield data
 
@@ -152,7 +153,7 @@ class Response:
         return b"".join(self.chunks())
 
     def take_stream(self) -> tuple[Stream, bytes]:
-        """The raw stream after a 101, and what already came behind the header."""
+        """Return the raw stream after a 101, and the bytes that came behind the header."""
         return self._stream, self._buffer
 
     def close(self) -> None:

@@ -21,7 +21,7 @@ _REMOTE = (
 
 
 def make_command(address: str) -> tuple[str, ...]:
-    """The words that connect to the engine at `address`. Raises BadHost."""
+    """Return the ssh command that connects to the engine at `address`. Raises BadHost."""
     authority, slash, path = address.partition("://")[2].partition("/")
     user, at, host = authority.rpartition("@")
     if host.endswith("]") or ":" not in host:
@@ -70,7 +70,7 @@ class SshStream:
         self.fileno = ours.fileno
 
     def recv(self, size: int, /) -> bytes:
-        """Raises ConnectFailed when ssh ends without having brought anything."""
+        """Receive bytes. Raises ConnectFailed if ssh ends before it has delivered any."""
         try:
             data = self._socket.recv(size)
         except OSError:
@@ -83,7 +83,7 @@ class SshStream:
         return data
 
     def sendall(self, data: bytes, /) -> None:
-        """As `recv`."""
+        """Send bytes. Raises ConnectFailed if ssh ends before it has delivered any."""
         try:
             self._socket.sendall(data)
         except OSError as error:
@@ -92,7 +92,7 @@ class SshStream:
             raise self._explain() from error
 
     def _explain(self) -> ConnectFailed:
-        """Why there's no connection; what ssh itself has to say is on standard error already."""
+        """Wait for ssh to end, and return its exit status as an error."""
         status = self._process.wait()
         return ConnectFailed(self._address, f"ssh has ended with exit status {status}")
 

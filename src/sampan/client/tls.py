@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 _CHUNK = 65536
 
 
-def context_for(files: TlsFiles) -> ssl.SSLContext:
-    """Raises UnusableFile."""
+def make_context(files: TlsFiles) -> ssl.SSLContext:
+    """Return a TLS client context with these files loaded. Raises UnusableFile."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     path = files.ca
     try:
@@ -128,7 +128,9 @@ class TlsStream:
                 return  # the other side has gone: nothing left to tell it
 
     def _drain(self) -> None:
-        """OpenSSL looks for the peer's close_notify at once and would drop data before it."""
+        """Decrypt and keep pending data, which OpenSSL would drop while it looks for
+        close_notify.
+        """
         try:
             while data := self._tls.read(_CHUNK):
                 self._early += data
@@ -149,9 +151,11 @@ class TlsStream:
 
 
 def wrap(connected: _socket.socket, host: str, files: TlsFiles) -> TlsStream:
-    """Raises ConnectFailed, or UnusableFile."""
+    """Make a TLS handshake on the socket; close it on failure. Raises ConnectFailed,
+    UnusableFile.
+    """
     try:
-        return TlsStream(connected, host, context_for(files))
+        return TlsStream(connected, host, make_context(files))
     except OSError as error:
         connected.close()
         raise ConnectFailed(f"TLS to {host}", error) from error

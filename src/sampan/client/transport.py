@@ -33,7 +33,7 @@ TLS_PORT = 2376
 
 
 class TlsFiles:
-    """Where the client's TLS material lies; `verify` checks the engine's certificate."""
+    """The paths of the client's TLS files; `verify` checks the engine's certificate."""
 
     __slots__ = ("ca", "certificate", "key", "verify")
 
@@ -88,7 +88,7 @@ class Endpoint:
 
     @property
     def http_host(self) -> str:
-        """The Host header: unix sockets have none of their own."""
+        """Return the Host header; unix sockets and ssh use "docker"."""
         return "docker" if self.path or self.command else f"{self.host}:{self.port}"
 
 
@@ -120,7 +120,7 @@ class SocketStream:
 
 
 def dial(endpoint: Endpoint) -> Stream:
-    """A new stream to the engine. Raises NotReachable, SocketRefused or ConnectFailed."""
+    """Open a stream to the engine. Raises NotReachable, SocketRefused or ConnectFailed."""
     if endpoint.path:
         return SocketStream(_dial_unix(endpoint))
     if endpoint.command:

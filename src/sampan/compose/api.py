@@ -31,11 +31,11 @@ class EngineApi:
         return list(self.client.get("/containers/json", query))
 
     def inspect_container(self, container: str) -> Json:
-        found: Json = self.client.get(_container(container, "/json"))
+        found: Json = self.client.get(_make_container_path(container, "/json"))
         return found
 
     def create_container(self, name: str, platform: str, body: Json) -> Json:
-        """The id, and the engine's warnings."""
+        """Create a container, and return the engine's answer: its id and warnings."""
         query: Query = [("name", name)] if name else []
         if platform:
             query.append(("platform", platform))
@@ -43,9 +43,9 @@ class EngineApi:
         return answer
 
     def bring_up(self, containers: Sequence[Json]) -> Iterator[Json] | None:
-        """Makes and starts them all; tells what happens (server/routers/together.py).
+        """Create and start all containers in one request, and return the stream of results.
 
-        None from an engine that can't, or that refuses one of them: then nothing has been done.
+        Returns None, with nothing done, if the engine lacks the route or refuses one of them.
         """
         if "+sampan" not in self.client.engine:
             return None
@@ -56,53 +56,54 @@ class EngineApi:
         return self.client.objects(response)
 
     def start_container(self, container: str) -> None:
-        self.client.post(_container(container, "/start"))
+        self.client.post(_make_container_path(container, "/start"))
 
     def stop_container(self, container: str, timeout_s: int | None = None) -> None:
         query = [] if timeout_s is None else [("t", str(timeout_s))]
-        self.client.post(_container(container, "/stop"), query)
+        self.client.post(_make_container_path(container, "/stop"), query)
 
     def restart_container(self, container: str, timeout_s: int | None = None) -> None:
         query = [] if timeout_s is None else [("t", str(timeout_s))]
-        self.client.post(_container(container, "/restart"), query)
+        self.client.post(_make_container_path(container, "/restart"), query)
 
     def kill_container(self, container: str, signal: str) -> None:
-        self.client.post(_container(container, "/kill"), [("signal", signal)])
+        self.client.post(_make_container_path(container, "/kill"), [("signal", signal)])
 
     def pause_container(self, container: str) -> None:
-        self.client.post(_container(container, "/pause"))
+        self.client.post(_make_container_path(container, "/pause"))
 
     def unpause_container(self, container: str) -> None:
-        self.client.post(_container(container, "/unpause"))
+        self.client.post(_make_container_path(container, "/unpause"))
 
     def rename_container(self, container: str, name: str) -> None:
-        self.client.post(_container(container, "/rename"), [("name", name)])
+        self.client.post(_make_container_path(container, "/rename"), [("name", name)])
 
     def remove_container(
         self, container: str, *, volumes: bool = False, force: bool = False
     ) -> None:
+        """Remove a container; one that is already gone is no failure."""
         query = [(name, "1") for name, on in (("v", volumes), ("force", force)) if on]
         try:
-            self.client.delete(_container(container), query)
+            self.client.delete(_make_container_path(container), query)
         except EngineError as error:
             if error.status != NOT_FOUND:
                 raise
 
     def wait_container(self, container: str) -> int:
-        """Blocks until it isn't running; its exit status."""
-        answer = self.client.post(_container(container, "/wait"))
+        """Block until the container has stopped, and return its exit status."""
+        answer = self.client.post(_make_container_path(container, "/wait"))
         return int(answer["StatusCode"])
 
     def top(self, container: str) -> Json:
-        found: Json = self.client.get(_container(container, "/top"))
+        found: Json = self.client.get(_make_container_path(container, "/top"))
         return found
 
     def logs(self, container: str, query: Query) -> Response:
-        return self.client.call("GET", _container(container, "/logs"), query=query)
+        return self.client.call("GET", _make_container_path(container, "/logs"), query=query)
 
     def attach(self, container: str) -> Hijacked:
         query = [("stderr", "1"), ("stdout", "1"), ("stream", "1")]
-        return self.client.hijack(_container(container, "/attach"), query)
+        return self.client.hijack(_make_container_path(container, "/attach"), query)
 
     def put_archive(
         self, container: str, path: str, archive: bytes, *, copy_owner: bool = False
@@ -112,15 +113,15 @@ class EngineApi:
             query.append(("copyUIDGID", "true"))
         self.client.call(
             "PUT",
-            _container(container, "/archive"),
+            _make_container_path(container, "/archive"),
             query=query,
             headers={"Content-Type": "application/x-tar"},
             body=archive,
         ).read()
 
     def exec(self, container: str, body: Json, sink: Callable[[Iterator[bytes]], object]) -> int:
-        """Runs a process to its end; `sink` reads its raw (framed) output. The exit status."""
-        process = self.client.post(_container(container, "/exec"), body=body)["Id"]
+        """Run a process to its end and return its exit status; `sink` reads its framed output."""
+        process = self.client.post(_make_container_path(container, "/exec"), body=body)["Id"]
         response = self.client.post_raw(
             f"/exec/{process}/start", body={"Detach": False, "Tty": False}
         )
@@ -182,5 +183,5 @@ class EngineApi:
         return self.client.call("GET", "/events", query=query)
 
 
-def _container(container: str, rest: str = "") -> str:
+def _make_container_path(container: str, rest: str = "") -> str:
     return f"/containers/{quote(container)}{rest}"

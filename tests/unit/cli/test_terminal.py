@@ -2,7 +2,7 @@ import io
 
 import pytest
 
-from sampan.cli.progress import Screen, progress_text
+from sampan.cli.progress import Screen, format_progress
 from sampan.cli.terminal import DetachKeys, parse_keys
 from sampan.errors import InvalidArgument
 
@@ -34,10 +34,10 @@ def test_a_sequence_broken_off_is_passed_on():
 
 def test_progress_bars():
     half = {"current": 500, "total": 1000}
-    assert progress_text(half, 80, 0) == "    500B/1kB"
-    assert progress_text(half, 200, 0).startswith("[" + "=" * 25 + ">" + " " * 25 + "] ")
-    assert progress_text({"current": 5}, 80, 0) == "      5B"
-    assert progress_text({}, 80, 0) == ""
+    assert format_progress(half, 80, 0) == "    500B/1kB"
+    assert format_progress(half, 200, 0).startswith("[" + "=" * 25 + ">" + " " * 25 + "] ")
+    assert format_progress({"current": 5}, 80, 0) == "      5B"
+    assert format_progress({}, 80, 0) == ""
 
 
 def test_layers_are_redrawn_in_place():

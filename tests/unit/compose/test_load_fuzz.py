@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.model.encode import to_json, to_yaml
-from sampan.compose.model.hashes import service_hash
-from sampan.compose.model.render import project_json, project_yaml
+from sampan.compose.model.hashes import hash_service
+from sampan.compose.model.render import render_for_json, render_for_yaml
 from sampan.errors import SampanError
 from turns import count_examples
 
@@ -91,10 +91,10 @@ def use(options):
         project = load_project(options)
     except SampanError:
         return
-    json.loads(to_json(project_json(project)))
-    assert to_yaml(project_yaml(project))
+    json.loads(to_json(render_for_json(project)))
+    assert to_yaml(render_for_yaml(project))
     for service in project.services.values():
-        assert len(service_hash(service)) == 64
+        assert len(hash_service(service)) == 64
 
 
 CHANGES = st.tuples(st.sampled_from([path for path in places(BASE) if path]), VALUES)

@@ -1,4 +1,4 @@
-"""Attributes of a bake file's target: what form their values have, what is inherited, `--set`."""
+"""Attributes of a bake target: the forms of their values, inheritance, and `--set`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _read_members(value: object) -> dict[str, str]:
 
 
 def _read_items(plain: Callable[[str], dict[str, Any]]) -> Callable[[object], list[Target]]:
-    """Items are objects or texts such as `type=registry,ref=x`; `plain` reads one without `=`."""
+    """Return a reader of lists of objects or `key=value` texts; `plain` reads other texts."""
 
     def read_item(item: object) -> dict[str, Any]:
         if isinstance(item, dict):
@@ -90,7 +90,7 @@ _read_policies = _read_items(_refuse)
 
 
 def _read_attestations(value: object) -> list[Target]:
-    """One of each type, the last one."""
+    """Read a list of attestations, keeping the last one of each type."""
     return list({item.get("type"): item for item in _read_policies(value)}.values())
 
 
@@ -136,7 +136,7 @@ _OTHER_NAMES = {"platform": "platforms", "secrets": "secret"}  # in --set
 
 
 def read_attribute(key: str, value: object) -> Any:
-    """The value of one of FORMS as `--print` shows it; None stays. Raises BadHcl."""
+    """Return an attribute's value as `--print` shows it; None stays None. Raises BadHcl."""
     try:
         return None if value is None else FORMS[key](value)
     except BadHcl as error:
@@ -144,7 +144,7 @@ def read_attribute(key: str, value: object) -> Any:
 
 
 def lay_over(found: Target, more: Mapping[str, Any]) -> None:
-    """Change `found` to what a target is that inherits it and has `more` of its own."""
+    """Merge a target's own attributes (`more`) into the inherited ones (`found`), in place."""
     for key, value in more.items():
         if key in _OBJECTS and value is not None:
             found[key] = {**found.get(key, {}), **value}
@@ -155,14 +155,16 @@ def lay_over(found: Target, more: Mapping[str, Any]) -> None:
 
 
 class Overrides:
-    """What `--set PATTERN.KEY[.NAME][+]=VALUE` changes, by target; a key's values are joined."""
+    """The changes of `--set PATTERN.KEY[.NAME][+]=VALUE` by target; a key's values add up."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         self._environment = environment
         self._found: dict[str, dict[str, tuple[list[str], bool]]] = {}
 
     def add(self, word: str, targets: Iterable[str]) -> None:
-        """Raises InvalidArgument, UnknownTarget."""
+        """Record one `--set` for the targets that it matches. Raises InvalidArgument,
+        UnknownTarget.
+        """
         path, equals, value = word.partition("=")
         pattern, dot, key = path.removesuffix("+").partition(".")
         if not dot or not (equals or key.startswith("args.")):
@@ -181,12 +183,14 @@ class Overrides:
             changes[key] = [*values, value], path.endswith("+")
 
     def apply(self, name: str, target: Target) -> None:
-        """Change the target `name`. Raises InvalidArgument for an unknown key."""
+        """Apply the changes for `name` to `target`. Raises InvalidArgument for an unknown key."""
         for path, (values, adds) in self._found.get(name, {}).items():
             key, _, member = path.partition(".")
             key = _OTHER_NAMES.get(key, key)
             if key in {"load", "push"}:
-                target["output"] = _send(target.get("output", []), key, to_boolean(values[-1]))
+                target["output"] = _set_destination(
+                    target.get("output", []), key, to_boolean(values[-1])
+                )
             elif key not in FORMS or key == "inherits" or bool(member) != (key in _OBJECTS):
                 raise InvalidArgument(f"unknown key: {path}")
             elif member:
@@ -199,8 +203,8 @@ class Overrides:
                 target[key] = read_attribute(key, values)
 
 
-def _send(outputs: list[Target], key: str, wanted: bool) -> list[Target]:
-    """The outputs, with one more for `push` or `load` unless they are files."""
+def _set_destination(outputs: list[Target], key: str, wanted: bool) -> list[Target]:
+    """Return the outputs with `push` or `load` switched on or off; file outputs stay."""
     if key == "push":
         outputs = [
             {**each, "push": to_text(wanted)} if each["type"] == "image" else each

@@ -1,16 +1,16 @@
-"""What bake files say, as plain values: variables, groups, and targets with what they inherit.
+"""Bake files as plain values: variables, groups, and targets with what they inherit.
 
-Files are read in order; a later one changes single attributes of a target. Variables take the
-environment's values, of the kind that their type or their default has.
+Files are read in order; a later one changes single attributes of a target. Variables take their
+values from the environment, converted to their type or to that of their default.
 """
 
 from __future__ import annotations
 
 from sampan.cli.bake.attributes import FORMS, Overrides, UnknownTarget, lay_over, read_attribute
 from sampan.cli.bake.constraints import Kinds
-from sampan.cli.bake.expressions import Spread, constant, find_value, refuse_depth
+from sampan.cli.bake.expressions import Spread, find_value, make_constant, refuse_depth
 from sampan.cli.bake.functions import SPECIAL, call
-from sampan.cli.bake.hcl import Block, Parser, parse_template
+from sampan.cli.bake.hcl import HclBlock, HclParser, parse_template
 from sampan.cli.bake.values import BadHcl, to_boolean, to_number, to_text
 from sampan.cli.building.fields import fields
 from sampan.errors import InvalidArgument
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     Target = dict[str, Any]
 
 
-class Names:
+class BakeScope:
     """The scope of expressions: variables, other blocks' attributes, functions."""
 
     def __init__(self, file: BakeFile, more: Mapping[str, object] | None = None) -> None:
@@ -60,10 +60,10 @@ class Names:
         more = dict(zip(names, values, strict=False))
         if rest is not None:
             more[str(rest)] = values[len(names) :]
-        return function["result"](Names(self._file, more))
+        return function["result"](BakeScope(self._file, more))
 
-    def extend(self, names: Mapping[str, object]) -> Names:
-        return Names(self._file, {**self._more, **names})
+    def extend(self, names: Mapping[str, object]) -> BakeScope:
+        return BakeScope(self._file, {**self._more, **names})
 
 
 class _Members:
@@ -77,7 +77,7 @@ class _Members:
 
 
 class _Words:
-    """For lists of bare names: each means itself."""
+    """A scope in which each bare name evaluates to itself, for lists of parameters."""
 
     def find(self, name: str) -> object:
         return name
@@ -90,16 +90,16 @@ class _Words:
 
 
 class BakeFile:
-    """All files together. `environment` has what variables may take, `given` what they can't."""
+    """All bake files of a command. Variables may be set by `environment`; `given` are built in."""
 
     def __init__(self, environment: Mapping[str, str], given: Mapping[str, str]) -> None:
         self._environment = environment
         self._values: dict[str, object] = dict(given)
         self._constants: dict[str, Expression] = {}
-        self._variables: dict[str, Block] = {}
+        self._variables: dict[str, HclBlock] = {}
         self._open: list[str] = []
-        self._targets: list[Block] = []
-        self._named: dict[str, list[tuple[dict[str, Expression], Names]]] = {}
+        self._targets: list[HclBlock] = []
+        self._named: dict[str, list[tuple[dict[str, Expression], BakeScope]]] = {}
         self.warnings: set[str] = set()
         self.functions: dict[str, dict[str, Expression]] = {}
         self.groups: dict[str, dict[str, Expression]] = {}
@@ -107,40 +107,40 @@ class BakeFile:
     # Reading
 
     def add_text(self, name: str, text: str) -> None:
-        """Raises InvalidArgument, which names the file."""
+        """Parse and add an HCL or JSON file. Raises InvalidArgument, which names the file."""
         try:
             with refuse_depth():
                 if name.endswith(".json") or text.lstrip().startswith("{"):
                     self._add_values(decode(text))
                 else:
-                    self._add(Parser(text).parse_file())
+                    self._add(HclParser(text).parse_file())
         except (BadHcl, NotJson) as error:
             raise InvalidArgument(f"{name}: {error}") from error
 
     def _add_values(self, values: Mapping[str, Any]) -> None:
-        """Decoded JSON; its strings are templates, too."""
-        file = Block()
+        """Add the blocks of a decoded JSON file; its strings are templates, too."""
+        file = HclBlock()
         for kind, members in values.items():
             if kind not in _BLOCKS:
-                file.attributes[kind] = _compile(members)
+                file.attributes[kind] = _compile_json(members)
                 continue
             for name, attributes in members.items():
                 if not isinstance(attributes, dict):
                     raise BadHcl(f"{kind} {name} must be an object")
-                block = Block(kind, name)
-                block.attributes = {key: _compile(value) for key, value in attributes.items()}
+                block = HclBlock(kind, name)
+                block.attributes = {key: _compile_json(value) for key, value in attributes.items()}
                 file.blocks.append(block)
         self._add(file)
 
     def add_targets(self, targets: Mapping[str, Target]) -> None:
-        """Add targets whose values are what they are, and let them all be the default."""
+        """Add targets whose values are literal, and make them the default group."""
         for name, target in targets.items():
-            block = Block("target", name)
-            block.attributes = {key: constant(value) for key, value in target.items()}
+            block = HclBlock("target", name)
+            block.attributes = {key: make_constant(value) for key, value in target.items()}
             self._targets.append(block)
-        self.groups["default"] = {"targets": constant(list(targets))}
+        self.groups["default"] = {"targets": make_constant(list(targets))}
 
-    def _add(self, file: Block) -> None:
+    def _add(self, file: HclBlock) -> None:
         self._constants |= file.attributes
         for block in file.blocks:
             if block.kind == "variable":
@@ -157,7 +157,7 @@ class BakeFile:
     # Values
 
     def find_variable(self, name: str) -> object:
-        """Raises BadHcl."""
+        """Return a variable's value, evaluating it on first use. Raises BadHcl."""
         if name not in self._values:
             if name in self._open:
                 raise BadHcl(f"variable {name!r} depends on itself")
@@ -170,32 +170,32 @@ class BakeFile:
 
     def _evaluate(self, name: str) -> object:
         if name in self._constants:
-            return self._constants[name](Names(self))
+            return self._constants[name](BakeScope(self))
         if name not in self._variables:
             raise BadHcl(f"there is no variable {name!r}")
         attributes = self._variables[name].attributes
         kind: Any = attributes["type"](Kinds()) if "type" in attributes else None
-        default = attributes["default"](Names(self)) if "default" in attributes else None
+        default = attributes["default"](BakeScope(self)) if "default" in attributes else None
         in_json = self._environment.get(f"{name}_JSON")
         given = self._environment.get(name)
         if kind and in_json is not None and f"{name}_JSON" not in self._variables:
             return kind(decode(in_json))
         if given is None:
             return kind(default) if kind else "" if "default" not in attributes else default
-        return _convert(given, kind) if kind else _imitate(given, default)
+        return _convert(given, kind) if kind else _convert_like(given, default)
 
     def check_variables(self) -> None:
-        """Evaluate all of them, with the conditions that they must fulfil. Raises BadHcl."""
+        """Evaluate all variables and their validation rules. Raises BadHcl."""
         for name, block in self._variables.items():
             self.find_variable(name)
             for rule in block.blocks:
-                if not to_boolean(rule.attributes["condition"](Names(self))):
-                    raise BadHcl(f"{name}: {rule.attributes['error_message'](Names(self))}")
+                if not to_boolean(rule.attributes["condition"](BakeScope(self))):
+                    raise BadHcl(f"{name}: {rule.attributes['error_message'](BakeScope(self))}")
 
     def find_attribute(self, kind: str, label: str, key: str) -> object:
-        """A block's own value, without what it inherits; None if it has none. Raises BadHcl."""
+        """Return a group's or target's own, not inherited, attribute, or None. Raises BadHcl."""
         if kind == "group":
-            blocks = [(self.groups[label], Names(self))] if label in self.groups else []
+            blocks = [(self.groups[label], BakeScope(self))] if label in self.groups else []
         else:
             blocks = self.name_targets().get(label, [])
         if not blocks:
@@ -205,10 +205,10 @@ class BakeFile:
         return read_attribute(key, value) if key in FORMS else value
 
     @refuse_depth()
-    def name_targets(self) -> dict[str, list[tuple[dict[str, Expression], Names]]]:
-        """Each target's blocks, with their scopes; `matrix` makes several targets of one block.
+    def name_targets(self) -> dict[str, list[tuple[dict[str, Expression], BakeScope]]]:
+        """Return each target's blocks with their scopes.
 
-        The name of such a block becomes a group.
+        A block with a `matrix` becomes several targets, and its own name becomes their group.
         """
         if not self._named:
             for block in self._targets:
@@ -216,17 +216,17 @@ class BakeFile:
                     raise BadHcl(f"target {block.label}: name requires matrix")
                 own = {key: each for key, each in block.attributes.items() if key not in _NAMING}
                 made = []
-                for names in _expand(block.attributes, Names(self)):
-                    name = to_text(block.attributes.get("name", constant(block.label))(names))
+                for names in _expand_matrix(block.attributes, BakeScope(self)):
+                    name = to_text(block.attributes.get("name", make_constant(block.label))(names))
                     self._named.setdefault(name, []).append((own, names))
                     made.append(name)
                 if made != [block.label]:
-                    self.groups[block.label] = {"targets": constant(made)}
+                    self.groups[block.label] = {"targets": make_constant(made)}
         return self._named
 
     @refuse_depth()
     def list_targets(self, overrides: Overrides | None = None) -> dict[str, Target]:
-        """Every target with what it inherits, and with `overrides`. Raises InvalidArgument."""
+        """Return all targets with inherited attributes and `overrides`. Raises InvalidArgument."""
         self.check_variables()
         found: dict[str, Target] = {}
         for name, blocks in self.name_targets().items():
@@ -244,7 +244,7 @@ class BakeFile:
     def list_chosen(
         self, asked: Sequence[str], targets: Mapping[str, Target]
     ) -> tuple[list[str], dict[str, list[str]]]:
-        """Names of targets, each once, and the groups that led to them.
+        """Expand the groups in `asked`; return the target names and the groups on the way.
 
         Raises BadHcl, UnknownTarget.
         """
@@ -256,7 +256,7 @@ class BakeFile:
             if name in groups:
                 continue
             if name in self.groups:
-                inner = find_value(self.groups[name], "targets", Names(self), list)
+                inner = find_value(self.groups[name], "targets", BakeScope(self), list)
                 groups[name] = [to_text(item) for item in inner]
                 rest += reversed(groups[name])
             elif name in targets:
@@ -270,20 +270,20 @@ _BLOCKS = frozenset(("function", "group", "target", "variable"))
 _NAMING = frozenset(("matrix", "name"))
 
 
-def _compile(value: object) -> Expression:
+def _compile_json(value: object) -> Expression:
     if isinstance(value, str):
         return parse_template(value)
     if isinstance(value, list):
-        items = [_compile(item) for item in value]
+        items = [_compile_json(item) for item in value]
         return lambda scope: [item(scope) for item in items]
     if isinstance(value, dict):
-        members = {key: _compile(member) for key, member in value.items()}
+        members = {key: _compile_json(member) for key, member in value.items()}
         return lambda scope: {key: member(scope) for key, member in members.items()}
-    return constant(value)
+    return make_constant(value)
 
 
-def _imitate(given: str, default: object) -> object:
-    """A variable's value from the environment, of its default's kind. Raises BadHcl."""
+def _convert_like(given: str, default: object) -> object:
+    """Convert an environment variable's text to the type of `default`. Raises BadHcl."""
     if isinstance(default, list | dict):
         raise BadHcl(f"{given!r} can't take the place of a list or an object without a type")
     if isinstance(default, bool):
@@ -292,7 +292,7 @@ def _imitate(given: str, default: object) -> object:
 
 
 def _convert(given: str, kind: Callable[[object], object]) -> object:
-    """A text of the environment: itself, a list `a,b` or an object `a:b,c:d`. Raises BadHcl."""
+    """Convert a text to `kind`, reading it as a scalar, as `a,b` or as `a:b,c:d`. Raises BadHcl."""
     items = fields(given)
     try:
         return kind(given)
@@ -305,8 +305,8 @@ def _convert(given: str, kind: Callable[[object], object]) -> object:
             return kind(dict(item.split(":", 1) for item in items))
 
 
-def _expand(attributes: Mapping[str, Expression], names: Names) -> list[Names]:
-    """One scope for each combination of the matrix's values."""
+def _expand_matrix(attributes: Mapping[str, Expression], names: BakeScope) -> list[BakeScope]:
+    """Return one scope for each combination of the matrix's values."""
     if "matrix" not in attributes:
         return [names]
     scopes = [names]
@@ -318,7 +318,7 @@ def _expand(attributes: Mapping[str, Expression], names: Names) -> list[Names]:
     return scopes
 
 
-def _read_all(attributes: Mapping[str, Expression], names: Names) -> Target:
+def _read_all(attributes: Mapping[str, Expression], names: BakeScope) -> Target:
     return {key: read_attribute(key, attributes[key](names)) for key in attributes if key in FORMS}
 
 
@@ -328,6 +328,7 @@ def _inherit(
     overrides: Overrides | None,
     on_the_way: tuple[str, ...],
 ) -> Target:
+    """Return a target merged over the targets that it inherits, with the overrides applied."""
     if name not in targets:
         raise UnknownTarget(name)
     if name in on_the_way:

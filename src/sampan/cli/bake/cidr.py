@@ -10,43 +10,46 @@ if TYPE_CHECKING:
 
 
 def find_host(prefix: str, number: int) -> str:
-    """The address `number` of a network; a negative one counts from its end."""
-    return str(_read(prefix)[number])
+    """Return address `number` of a network; a negative number counts from its end."""
+    return str(_parse_network(prefix)[number])
 
 
 def find_mask(prefix: str) -> str:
-    network = _read(prefix)
+    network = _parse_network(prefix)
     if network.version != 4:
         raise ValueError("IPv6 has no netmasks")
     return str(network.netmask)
 
 
 def find_subnet(prefix: str, more_bits: int, number: int) -> str:
-    network = _read(prefix)
+    network = _parse_network(prefix)
     if not 0 <= number < 1 << more_bits:
         raise ValueError(f"{more_bits} bits are too few for number {number}")
-    return _place(network, int(network.network_address), network.prefixlen + more_bits, number)
+    return _format_subnet(
+        network, int(network.network_address), network.prefixlen + more_bits, number
+    )
 
 
 def list_subnets(prefix: str, *more_bits: int) -> list[str]:
-    """Networks of these sizes one behind the other, each at the next place where it can begin."""
-    network = _read(prefix)
+    """Return consecutive subnets whose prefixes are longer by `more_bits`, each aligned."""
+    network = _parse_network(prefix)
     free, found = int(network.network_address), []
     for bits in more_bits:
         length = network.prefixlen + bits
         size = 1 << (network.max_prefixlen - length)
         free = -(-free // size) * size
-        found.append(_place(network, free, length, 0))
+        found.append(_format_subnet(network, free, length, 0))
         free += size
     if free > int(network.broadcast_address) + 1:
         raise ValueError(f"{prefix} is too small for these networks")
     return found
 
 
-def _read(prefix: str) -> IPv4Network | IPv6Network:
+def _parse_network(prefix: str) -> IPv4Network | IPv6Network:
     return ip_network(prefix, strict=False)
 
 
-def _place(network: IPv4Network | IPv6Network, start: int, length: int, number: int) -> str:
+def _format_subnet(network: IPv4Network | IPv6Network, start: int, length: int, number: int) -> str:
+    """Return subnet `number` of prefix `length`, counted from the address `start`."""
     address = start + (number << (network.max_prefixlen - length))
     return str(type(network)((address, length)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from sampan.cli.bake.attributes import LISTS
-from sampan.cli.commands.compose.builds.bakefile import bake_file
+from sampan.cli.commands.compose.builds.bakefile import format_bake_file
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.lib.jsontext import decode
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from typing import Any
 
-    from sampan.compose.model.attributes import Build
+    from sampan.compose.model.attributes import BuildSection
 
     Target = dict[str, Any]
 
@@ -22,11 +22,11 @@ _COMPOSE_LABELS = "com.docker.compose."
 
 
 def read_services(names: list[str], environment: Mapping[str, str]) -> dict[str, Target]:
-    """By the services' names, in which dots become underscores. Raises InvalidArgument."""
+    """Return a target for each built service; dots in names become `_`. Raises InvalidArgument."""
     project = load_project(LoadOptions(files=names, environment=environment, profiles=["*"]))
     services = [service for service in project.services.values() if service.build is not None]
     found = {}
-    for name, target in decode(bake_file(project, services, {}))["target"].items():
+    for name, target in decode(format_bake_file(project, services, {}))["target"].items():
         service = project.services[name]
         assert service.build is not None
         labels = target.pop("labels", {}).items()
@@ -35,19 +35,19 @@ def read_services(names: list[str], environment: Mapping[str, str]) -> dict[str,
         target.pop("output", None)
         if target.get("dockerfile", "").startswith("/"):  # else inline, or in a remote context
             target["dockerfile"] = os.path.relpath(target["dockerfile"], target["context"])
-        target["context"] = _shorten(target["context"])
+        target["context"] = _make_relative(target["context"])
         target |= _list_limits(service.build)
-        _add_own(target, service.build.extensions.get("x-bake") or {})
+        _add_x_bake(target, service.build.extensions.get("x-bake") or {})
         found[name.replace(".", "_")] = target
     return found
 
 
-def _shorten(path: str) -> str:
+def _make_relative(path: str) -> str:
     return os.path.relpath(path) if path.startswith("/") else path
 
 
-def _list_limits(build: Build) -> Target:
-    """What Docker Compose leaves out of its own bake files."""
+def _list_limits(build: BuildSection) -> Target:
+    """Return the attributes that Docker Compose leaves out of its own bake files."""
     limits = build.ulimits.items()
     return {
         "extra-hosts": {name: ",".join(addresses) for name, addresses in build.extra_hosts.items()},
@@ -60,7 +60,7 @@ def _list_limits(build: Build) -> Target:
     }
 
 
-def _add_own(target: Target, more: Mapping[str, Any]) -> None:
+def _add_x_bake(target: Target, more: Mapping[str, Any]) -> None:
     """Add the members of `x-bake`; texts may stand for lists."""
     for key, value in more.items():
         if key in LISTS:

@@ -23,26 +23,26 @@ if TYPE_CHECKING:
 
 
 class Kinds:
-    """The scope of type expressions such as `list(string)`: a kind's value converts to it."""
+    """The scope of type expressions such as `list(string)`, which evaluate to converters."""
 
     def find(self, name: str) -> object:
-        """Raises BadHcl."""
+        """Return the converter of a simple type. Raises BadHcl."""
         if name not in _SIMPLE:
             raise BadHcl(f"there is no type {name!r}")
         return _SIMPLE[name]
 
     def call(self, name: str, arguments: Sequence[Expression]) -> object:
-        """Raises BadHcl."""
+        """Return the converter of a list, set, map, tuple or object type. Raises BadHcl."""
         inner: Any = arguments[0](self) if len(arguments) == 1 else None
         if name in {"list", "set"} and callable(inner):
             order = to_set if name == "set" else list
-            return _or_null(lambda value: order(inner(item) for item in to_list(value)))
+            return _pass_null(lambda value: order(inner(item) for item in to_list(value)))
         if name == "map" and callable(inner):
-            return _or_null(lambda value: {k: inner(v) for k, v in to_object(value).items()})
+            return _pass_null(lambda value: {k: inner(v) for k, v in to_object(value).items()})
         if name == "tuple" and isinstance(inner, list):
-            return _or_null(lambda value: _convert_each(inner, to_list(value)))
+            return _pass_null(lambda value: _convert_each(inner, to_list(value)))
         if name == "object" and isinstance(inner, dict):
-            return _or_null(lambda value: _convert_members(inner, to_object(value)))
+            return _pass_null(lambda value: _convert_members(inner, to_object(value)))
         raise BadHcl(f"{name} is no type, or not one of these")
 
     def extend(self, _names: Mapping[str, object]) -> Kinds:
@@ -61,13 +61,13 @@ def _convert_members(kinds: dict[str, Convert], values: dict[str, object]) -> di
     return {name: kind(values[name]) for name, kind in kinds.items()}
 
 
-def _or_null(convert: Convert) -> Convert:
+def _pass_null(convert: Convert) -> Convert:
     return lambda value: None if value is None else convert(value)
 
 
 _SIMPLE: dict[str, Convert] = {
-    "string": _or_null(to_text),
-    "number": _or_null(to_number),
-    "bool": _or_null(to_boolean),
+    "string": _pass_null(to_text),
+    "number": _pass_null(to_number),
+    "bool": _pass_null(to_boolean),
     "any": lambda value: value,
 }

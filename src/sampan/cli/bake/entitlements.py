@@ -1,7 +1,7 @@
 """Privileges that a bake file needs and `--allow` grants, as in buildx.
 
-A bake file may come with a cloned repository. So the user is told when it reads or writes outside the
-current directory, or wants the host's network, privileged steps or the user's ssh agent.
+A bake file may come with a cloned repository. So the user is told when it reads or writes outside
+the current directory, or wants the host's network, privileged steps or the user's ssh agent.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

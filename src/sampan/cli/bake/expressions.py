@@ -1,4 +1,4 @@
-"""What the expressions of a bake file do when their values are asked for."""
+"""The evaluation of a bake file's expressions, which are functions of a scope."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ if TYPE_CHECKING:
     Wanted = TypeVar("Wanted", list[object], dict[str, object])
 
     class Scope(Protocol):
-        """What the names of an expression mean."""
+        """The meanings of the names in an expression."""
 
         def find(self, name: str) -> object:
-            """Raises BadHcl for an unknown name."""
+            """Return a name's value. Raises BadHcl for an unknown name."""
             ...
 
         def call(self, name: str, arguments: Sequence[Expression]) -> object:
-            """As `find`."""
+            """Call a function on unevaluated arguments. Raises BadHcl for an unknown name."""
             ...
 
         def extend(self, names: Mapping[str, object]) -> Scope: ...
@@ -37,36 +37,39 @@ class Spread(list[object]):
 
 
 def is_equal(one: object, other: object) -> bool:
-    """As `==`, but true isn't 1."""
+    """Compare like `==`, except that true doesn't equal 1."""
     return isinstance(one, bool) == isinstance(other, bool) and one == other
 
 
-def _on(convert: Callable[[object], Any], act: Operator) -> Operator:
+def _convert_operands(convert: Callable[[object], Any], act: Operator) -> Operator:
     return lambda one, other: act(convert(one), convert(other))
 
 
 LEVELS: tuple[dict[str, Operator], ...] = (
-    {"||": _on(to_boolean, operator.or_)},
-    {"&&": _on(to_boolean, operator.and_)},
+    {"||": _convert_operands(to_boolean, operator.or_)},
+    {"&&": _convert_operands(to_boolean, operator.and_)},
     {"==": is_equal, "!=": lambda one, other: not is_equal(one, other)},
     {
-        "<": _on(to_number, operator.lt),
-        ">": _on(to_number, operator.gt),
-        "<=": _on(to_number, operator.le),
-        ">=": _on(to_number, operator.ge),
+        "<": _convert_operands(to_number, operator.lt),
+        ">": _convert_operands(to_number, operator.gt),
+        "<=": _convert_operands(to_number, operator.le),
+        ">=": _convert_operands(to_number, operator.ge),
     },
-    {"+": _on(to_number, operator.add), "-": _on(to_number, operator.sub)},
     {
-        "*": _on(to_number, operator.mul),
-        "/": _on(to_number, operator.truediv),
-        "%": _on(to_number, math.fmod),
+        "+": _convert_operands(to_number, operator.add),
+        "-": _convert_operands(to_number, operator.sub),
+    },
+    {
+        "*": _convert_operands(to_number, operator.mul),
+        "/": _convert_operands(to_number, operator.truediv),
+        "%": _convert_operands(to_number, math.fmod),
     },
 )
 
 
 @contextmanager
 def refuse_depth() -> Iterator[None]:
-    """Raises BadHcl for what Python's stack is too small for."""
+    """Turn a RecursionError in the block into BadHcl."""
     try:
         yield
     except RecursionError as error:
@@ -76,7 +79,7 @@ def refuse_depth() -> Iterator[None]:
 def find_value(
     attributes: Mapping[str, Expression], name: str, scope: Scope, kind: type[Wanted]
 ) -> Wanted:
-    """A list or an object that must be there. Raises BadHcl."""
+    """Evaluate an attribute that must be a list or an object, as `kind` says. Raises BadHcl."""
     value = attributes[name](scope) if name in attributes else None
     if not isinstance(value, kind):
         raise BadHcl(f"{name} must be {'a list' if kind is list else 'an object'}")
@@ -84,14 +87,17 @@ def find_value(
 
 
 def spread(argument: Expression) -> Expression:
+    """Return an expression whose list becomes separate arguments of a call (`list...`)."""
     return lambda scope: Spread(to_list(argument(scope)))
 
 
-def constant(value: object) -> Expression:
+def make_constant(value: object) -> Expression:
     return lambda _scope: value
 
 
 def combine(act: Operator, left: Expression, right: Expression) -> Expression:
+    """Return the expression that applies a binary operator to two expressions."""
+
     def compute(scope: Scope) -> object:
         try:
             found = act(left(scope), right(scope))
@@ -103,19 +109,20 @@ def combine(act: Operator, left: Expression, right: Expression) -> Expression:
 
 
 def get_member(whole: Any, key: object) -> object:
-    """Raises BadHcl."""
+    """Return a list's item or an object's member. Raises BadHcl."""
     try:
         return whole[to_number(key) if isinstance(whole, list) else to_text(key)]
     except (LookupError, TypeError) as error:
         raise BadHcl(f"there is no {key!r} in {whole!r}") from error
 
 
-def find_member(found: Expression, key: Expression) -> Expression:
+def make_lookup(found: Expression, key: Expression) -> Expression:
+    """Return the expression `found[key]`."""
     return lambda scope: get_member(found(scope), key(scope))
 
 
-def repeat(found: Expression, member: Expression) -> Expression:
-    """`found[*].member`: `member` looks its object up as `*`."""
+def make_splat(found: Expression, member: Expression) -> Expression:
+    """Return the expression `found[*].member`; `member` finds each item under the name `*`."""
 
     def look(scope: Scope) -> object:
         whole = found(scope)
@@ -126,7 +133,7 @@ def repeat(found: Expression, member: Expression) -> Expression:
 
 
 def bind(names: list[str], source: object) -> list[dict[str, object]]:
-    """The names of a `for` at each of its rounds."""
+    """Return the values of a `for` expression's variables, one mapping for each round."""
     if isinstance(source, dict):
         pairs: list[tuple[object, object]] = sorted(source.items())
     elif isinstance(source, list):

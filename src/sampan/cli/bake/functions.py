@@ -1,7 +1,7 @@
-"""The functions that bake files call: each with the kinds of its arguments.
+"""The functions that bake files can call, each with the types of its arguments.
 
-The list is that of buildx (docs/bake-stdlib.md there). What needs more than an expression of Python
-is in strings.py (patterns, formats) and times.py (times).
+The list is that of buildx (docs/bake-stdlib.md there). Longer ones are in strings.py, times.py,
+cidr.py and versions.py.
 """
 
 from __future__ import annotations
@@ -74,11 +74,11 @@ def _find_first(values: Sequence[Any], fits: Callable[[Any], bool]) -> Any:
 
 
 def _keep(sets: Sequence[list[Any]], fits: Callable[[int], object]) -> list[Any]:
-    """The values of which `fits` takes the number of sets that have them."""
+    """Return the values for which `fits` accepts the number of sets that contain them."""
     return [value for each in sets for value in each if fits(sum(value in one for one in sets))]
 
 
-def _succeeds(act: Callable[[], object]) -> bool:
+def _can_evaluate(act: Callable[[], object]) -> bool:
     try:
         act()
     except BadHcl:
@@ -98,8 +98,8 @@ def _chunk(items: list[Any], size: int) -> list[list[Any]]:
     return [items[at : at + size] for at in range(0, len(items), size)] if size else [items]
 
 
-def _count(*bounds: float) -> list[Any]:
-    """`range`: it counts down by itself, and may have steps with a fraction."""
+def _make_range(*bounds: float) -> list[Any]:
+    """Return HCL's `range`: it counts down if the end is lower, and steps may be fractions."""
     start, end = bounds[:2] if len(bounds) > 1 else (0, bounds[0])
     step = bounds[2] if len(bounds) > 2 else 1 if end >= start else -1
     size = max(0, math.ceil((end - start) / step))
@@ -130,7 +130,7 @@ def _decrypt(text: str, key: str) -> str:
     return str(private.decrypt(base64.b64decode(text), PKCS1v15()).decode())
 
 
-def _hash(name: str) -> Callable[[str], str]:
+def _make_hasher(name: str) -> Callable[[str], str]:
     return lambda text: hashlib.new(name, text.encode(), usedforsecurity=False).hexdigest()
 
 
@@ -171,7 +171,7 @@ FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
     "formattimestamp": ("ta", times.format_moment),
     "greaterthan": ("nn", operator.gt),
     "greaterthanorequalto": ("nn", operator.ge),
-    "hasindex": ("aa", lambda whole, key: _succeeds(lambda: get_member(whole, key))),
+    "hasindex": ("aa", lambda whole, key: _can_evaluate(lambda: get_member(whole, key))),
     "homedir": ("", lambda: os.path.expanduser("~")),
     "indent": ("nt", lambda size, text: text.replace("\n", "\n" + " " * size)),
     "index": ("aa", get_member),
@@ -188,7 +188,7 @@ FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
     "lookup": ("ota*", lambda found, key, default=None: found.get(key, default)),
     "lower": ("t", str.lower),
     "max": ("n*", lambda *numbers: max(numbers)),
-    "md5": ("t", _hash("md5")),
+    "md5": ("t", _make_hasher("md5")),
     "merge": ("a*", _merge),
     "min": ("n*", lambda *numbers: min(numbers)),
     "modulo": ("nn", math.fmod),
@@ -199,7 +199,7 @@ FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
     "or": ("bb", operator.or_),
     "parseint": ("tn", int),
     "pow": ("nn", operator.pow),
-    "range": ("n*", _count),
+    "range": ("n*", _make_range),
     "regex": ("tt", strings.find_match),
     "regex_replace": ("ttt", strings.replace_matches),
     "regexall": ("tt", strings.list_matches),
@@ -216,9 +216,9 @@ FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
     "setsubtract": ("ll", lambda one, other: to_set(x for x in one if x not in other)),
     "setsymmetricdifference": ("l*", lambda *lists: to_set(_keep(lists, lambda n: n % 2))),
     "setunion": ("l*", lambda *lists: to_set(itertools.chain(*lists))),
-    "sha1": ("t", _hash("sha1")),
-    "sha256": ("t", _hash("sha256")),
-    "sha512": ("t", _hash("sha512")),
+    "sha1": ("t", _make_hasher("sha1")),
+    "sha256": ("t", _make_hasher("sha256")),
+    "sha512": ("t", _make_hasher("sha512")),
     "signum": ("n", lambda number: (number > 0) - (number < 0)),
     "slice": ("lnn", lambda items, start, end: items[start:end]),
     "sort": ("T", sorted),
@@ -227,7 +227,7 @@ FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
     "substr": ("tnn", _slice),
     "subtract": ("nn", operator.sub),
     "timeadd": ("tt", times.add_duration),
-    "timestamp": ("", times.tell_now),
+    "timestamp": ("", times.format_now),
     "title": ("t", strings.capitalise),
     "trim": ("tt", str.strip),
     "trimprefix": ("tt", str.removeprefix),
@@ -244,7 +244,7 @@ FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
 
 
 def call(name: str, arguments: Sequence[object]) -> object:
-    """Raises BadHcl."""
+    """Call a built-in function, after converting its arguments. Raises BadHcl."""
     if name not in FUNCTIONS:
         raise BadHcl(f"there is no function {name!r}")
     kinds, act = FUNCTIONS[name]
@@ -261,6 +261,7 @@ def call(name: str, arguments: Sequence[object]) -> object:
 
 
 def _try(scope: Scope, *choices: Expression) -> object:
+    """Return the value of the first expression that can be evaluated. Raises BadHcl."""
     for choice in choices:
         try:
             return choice(scope)
@@ -276,7 +277,7 @@ def _convert(scope: Scope, value: Expression, kind: Expression) -> object:
 
 # What gets its arguments as they are written, to evaluate them itself
 SPECIAL: dict[str, Callable[..., object]] = {
-    "can": lambda scope, choice: _succeeds(lambda: choice(scope)),
+    "can": lambda scope, choice: _can_evaluate(lambda: choice(scope)),
     "convert": _convert,
     "try": _try,
 }

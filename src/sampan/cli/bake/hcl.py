@@ -3,9 +3,8 @@
     variable "TAG" { default = "latest" }
     target "web" { tags = ["shop/web:${TAG}"] }
 
-An expression is compiled to a function of its scope, by which names are looked up when a value is
-asked for. Line ends mean nothing to this parser: no attribute of a right file can begin with what
-would go on with an expression.
+An expression is compiled to a function of its scope, in which names are looked up on evaluation.
+The parser ignores line ends: in a valid file, no attribute begins like the rest of an expression.
 """
 
 from __future__ import annotations
@@ -16,12 +15,12 @@ from sampan.cli.bake.expressions import (
     LEVELS,
     bind,
     combine,
-    constant,
-    find_member,
-    repeat,
+    make_constant,
+    make_lookup,
+    make_splat,
     spread,
 )
-from sampan.cli.bake.tokens import Tokens
+from sampan.cli.bake.tokens import HclTokenizer
 from sampan.cli.bake.values import to_boolean, to_number, to_text
 
 TYPE_CHECKING = False
@@ -34,8 +33,8 @@ _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\"}
 _WORDS = {"true": True, "false": False, "null": None}
 
 
-class Block:
-    """`kind "label" { .. }`; the file itself is one without kind and label."""
+class HclBlock:
+    """A block, `kind "label" { .. }`; the file itself is one without kind and label."""
 
     __slots__ = ("attributes", "blocks", "kind", "label")
 
@@ -43,23 +42,23 @@ class Block:
         self.kind = kind
         self.label = label
         self.attributes: dict[str, Expression] = {}
-        self.blocks: list[Block] = []
+        self.blocks: list[HclBlock] = []
 
 
-class Parser(Tokens):
-    """Reads a text once from its beginning."""
+class HclParser(HclTokenizer):
+    """A parser that reads one text once, from its beginning."""
 
     # Structure
 
-    def parse_file(self) -> Block:
-        found = Block()
+    def parse_file(self) -> HclBlock:
+        found = HclBlock()
         self._next()
         self._parse_body(found)
         if self._kind:
             raise self._complain(f"unexpected {self._word!r}")
         return found
 
-    def _parse_body(self, block: Block) -> None:
+    def _parse_body(self, block: HclBlock) -> None:
         while self._kind == "name":
             name = self._next()
             if self._take("="):
@@ -69,7 +68,7 @@ class Parser(Tokens):
             while self._kind in {"quote", "name"}:
                 label = self._parse_plain() if self._kind == "quote" else self._next()
             self._expect("{")
-            inner = Block(name, label)
+            inner = HclBlock(name, label)
             self._parse_body(inner)
             self._expect("}")
             block.blocks.append(inner)
@@ -108,7 +107,7 @@ class Parser(Tokens):
             inner = self._parse_unary()
             return lambda scope: not to_boolean(inner(scope))
         if self._take("-"):
-            return combine(LEVELS[4]["-"], constant(0), self._parse_unary())
+            return combine(LEVELS[4]["-"], make_constant(0), self._parse_unary())
         return self._parse_members(self._parse_term())
 
     def _parse_members(self, found: Expression) -> Expression:
@@ -116,19 +115,19 @@ class Parser(Tokens):
             if self._take("."):
                 if self._take("*"):
                     return self._parse_splat(found)
-                found = find_member(found, constant(self._next()))
+                found = make_lookup(found, make_constant(self._next()))
             elif self._take("["):
                 is_splat = self._take("*")
-                key = constant(None) if is_splat else self.parse_expression()
+                key = make_constant(None) if is_splat else self.parse_expression()
                 self._expect("]")
                 if is_splat:
                     return self._parse_splat(found)
-                found = find_member(found, key)
+                found = make_lookup(found, key)
             else:
                 return found
 
     def _parse_splat(self, found: Expression) -> Expression:
-        return repeat(found, self._parse_members(lambda scope: scope.find("*")))
+        return make_splat(found, self._parse_members(lambda scope: scope.find("*")))
 
     def _parse_term(self) -> Expression:
         kind = self._kind
@@ -138,7 +137,7 @@ class Parser(Tokens):
             return self._parse_heredoc()
         if kind == "number":
             text = self._next()
-            return constant(to_number(text))
+            return make_constant(to_number(text))
         if kind == "name":
             return self._parse_name()
         if self._take("("):
@@ -154,7 +153,7 @@ class Parser(Tokens):
     def _parse_name(self) -> Expression:
         name = self._next()
         if name in _WORDS:
-            return constant(_WORDS[name])
+            return make_constant(_WORDS[name])
         if not self._take("("):
             return lambda scope: scope.find(name)
         arguments = []
@@ -183,7 +182,7 @@ class Parser(Tokens):
             return self._parse_for("}")
         items = []
         while not self._take("}"):
-            key = constant(self._next()) if self._kind == "name" else self._parse_term()
+            key = make_constant(self._next()) if self._kind == "name" else self._parse_term()
             if not self._take(":"):
                 self._expect("=")
             items.append((key, self.parse_expression()))
@@ -191,13 +190,13 @@ class Parser(Tokens):
         return lambda scope: {to_text(key(scope)): value(scope) for key, value in items}
 
     def _parse_for(self, end: str) -> Expression:
-        """`for [KEY,] VALUE in LIST : [KEY =>] VALUE[...] [if CONDITION]`."""
+        """Parse `for [KEY,] VALUE in LIST : [KEY =>] VALUE[...] [if CONDITION]` up to `end`."""
         list_scopes = self._parse_rounds()
         self._expect(":")
         first = self.parse_expression()
         second = self.parse_expression() if self._take("=>") else None
         is_grouped = self._take("...")
-        condition = constant(value=True)
+        condition = make_constant(value=True)
         if self._kind == "name" and self._word == "if":
             self._next()
             condition = self.parse_expression()
@@ -215,7 +214,7 @@ class Parser(Tokens):
         return make
 
     def _parse_rounds(self) -> Callable[[Scope], list[Scope]]:
-        """`for [KEY,] VALUE in LIST`: a scope for each round."""
+        """Parse `for [KEY,] VALUE in LIST` into a function that lists the rounds' scopes."""
         self._next()
         names = [self._next()]
         if self._take(","):
@@ -228,7 +227,7 @@ class Parser(Tokens):
     # Strings
 
     def _parse_string(self) -> Expression:
-        """The opening quote is current."""
+        """Parse a quoted string; the current token is its opening quote."""
         found = self.parse_template()
         self._next()
         return found
@@ -247,7 +246,7 @@ class Parser(Tokens):
         return parse_template(text)
 
     def parse_template(self, *, quoted: bool = True) -> Expression:
-        """Text with `${..}` and `%{..}` up to the quote that ends it, or to the end of all text."""
+        """Parse text with `${..}` and `%{..}` up to its closing quote, or to the end."""
         found = self._parse_parts(quoted=quoted)
         if self._kind:
             raise self._complain(f"unexpected {self._word!r}")
@@ -255,9 +254,9 @@ class Parser(Tokens):
         return found
 
     def _parse_parts(self, *, quoted: bool) -> Expression:
-        """Stops before the end of the text, or behind the word `else`, `endif` or `endfor`.
+        """Parse a template up to its end, or up to and with `else`, `endif` or `endfor`.
 
-        A template that is one `${..}` and nothing else keeps its value's kind.
+        A template that is a single `${..}` keeps the type of its value.
         """
         parts: list[Expression] = []
         plain = ""
@@ -276,7 +275,7 @@ class Parser(Tokens):
                 self._next()
                 if mark == "%{" and self._word in {"else", "endif", "endfor"}:
                     break
-                parts += [constant(plain)] * bool(plain)
+                parts += [make_constant(plain)] * bool(plain)
                 plain = ""
                 if mark == "%{":
                     parts.append(self._parse_directive(quoted=quoted))
@@ -292,14 +291,14 @@ class Parser(Tokens):
                 plain += sign
                 self._at += 1
         if not parts:
-            return constant(plain)
-        parts += [constant(plain)] * bool(plain)
+            return make_constant(plain)
+        parts += [make_constant(plain)] * bool(plain)
         if len(parts) == 1:
             return parts[0]
         return lambda scope: "".join(to_text(part(scope)) for part in parts)
 
     def _parse_directive(self, *, quoted: bool) -> Expression:
-        """`%{if ..}..%{else}..%{endif}` or `%{for ..}..%{endfor}`; its first word is current."""
+        """Parse `%{if ..}..%{else}..%{endif}` or `%{for ..}..%{endfor}` from its first word."""
         if self._word == "for":
             list_scopes = self._parse_rounds()
             self._close()
@@ -310,7 +309,7 @@ class Parser(Tokens):
             raise self._complain("expected 'if' or 'for'")
         condition = self.parse_expression()
         self._close()
-        yes, no = self._parse_parts(quoted=quoted), constant("")
+        yes, no = self._parse_parts(quoted=quoted), make_constant("")
         if self._word == "else":
             self._close("else")
             no = self._parse_parts(quoted=quoted)
@@ -318,7 +317,7 @@ class Parser(Tokens):
         return lambda scope: to_text((yes if to_boolean(condition(scope)) else no)(scope))
 
     def _close(self, word: str = "") -> None:
-        """End `${..}` or `%{..word}`; with a `~` before the brace, white space behind it goes."""
+        """Read the end of `${..}` or `%{..word}`; after `~}`, skip white space."""
         if word and self._next() != word:
             raise self._complain(f"expected {word!r}")
         trims = self._take("~")
@@ -339,5 +338,5 @@ class Parser(Tokens):
 
 
 def parse_template(text: str) -> Expression:
-    """A whole text, without quotes and escapes. Raises BadHcl."""
-    return Parser(text).parse_template(quoted=False)
+    """Parse a whole text as a template, without quotes and escapes. Raises BadHcl."""
+    return HclParser(text).parse_template(quoted=False)

@@ -27,13 +27,13 @@ _VERB = re.compile(r"%([-+# 0]*)(\d*)((?:\.\d*)?)(?:\[(\d+)\])?(.)")
 
 
 def _compile(pattern: str) -> re.Pattern[str]:
-    """A pattern of RE2 as one of Python's."""
+    """Compile an RE2 pattern with Python's `re`."""
     pattern = re.sub(r"\[:(\w+):\]", lambda match: _CLASSES[match[1]], pattern)
     return re.compile(pattern.replace(r"\z", r"\Z").replace("(?<", "(?P<"), re.ASCII)
 
 
 def _describe(match: re.Match[str]) -> object:
-    """A match's named groups, or its groups, or its text."""
+    """Return a match's named groups, or else its groups, or else its text."""
     return match.groupdict() or list(match.groups()) or match[0]
 
 
@@ -49,7 +49,7 @@ def list_matches(pattern: str, text: str) -> list[object]:
 
 
 def replace_matches(text: str, pattern: str, new: str) -> str:
-    """In `new`, `$1` and `${name}` are groups; one that isn't there is empty."""
+    """Replace all matches with `new`, in which `$1` and `${name}` are groups, or empty."""
 
     def write(match: re.Match[str]) -> str:
         groups = {str(at): group for at, group in enumerate((match[0], *match.groups()))}
@@ -68,7 +68,7 @@ def capitalise(text: str) -> str:
 
 
 def format_values(form: str, *values: object) -> str:
-    """As C's printf; `%v` shows any value, `%[2]s` the second one."""
+    """Format like C's printf; `%v` shows any value, `%[2]s` the second one."""
     at = used = 0
 
     def write(match: re.Match[str]) -> str:
@@ -106,7 +106,7 @@ def _format(flags: str, width: str, precision: str, verb: str, value: Any) -> st
 
 
 def format_lists(form: str, *values: object) -> list[str]:
-    """`format_values` for each item of the lists; other values are the same for all."""
+    """Call `format_values` for each position of the lists; other values are repeated."""
     sizes = {len(value) for value in values if isinstance(value, list)} or {1}
     if len(sizes) > 1:
         raise BadHcl("the lists must be of the same length")

@@ -42,8 +42,8 @@ _FLAGS = {
 }
 
 
-def _join(item: Any) -> str:
-    """One item of a list: text, or an object of options as CSV."""
+def _format_item(item: Any) -> str:
+    """Return a list's item as a flag's value: text as it is, an object as CSV."""
     if isinstance(item, str):
         return item
     if "paths" in item:
@@ -55,21 +55,21 @@ def _join(item: Any) -> str:
     return text.getvalue()
 
 
-def place(source: str) -> str:
-    """A context as `build` takes it."""
+def normalise_context(source: str) -> str:
+    """Return a context as `build` takes it: without `cwd://`, and with a normalised path."""
     path = source.removeprefix(HERE)
     return path if path.startswith((TARGET, *REMOTE)) or "://" in path else normpath(path)
 
 
 def list_words(target: Mapping[str, Any], contexts: Mapping[str, str]) -> list[str]:
-    """Without the Dockerfile and the build's own context; `contexts` are the named ones."""
+    """Return the `build` flags of a target, without `--file`; `contexts` are the named ones."""
     words = []
     for key, flag in _FLAGS.items():
         value = target.get(key) or []
         if isinstance(value, dict):
             value = [f"{name}={member}" for name, member in value.items()]
         for item in [value] if isinstance(value, str) else value:
-            words += [f"--{flag}", _join(item)]
+            words += [f"--{flag}", _format_item(item)]
     words += [f"--{key}" for key in ("no-cache", "pull") if target.get(key)]
     words += ["--platform", ",".join(target["platforms"])] if target.get("platforms") else []
     for context, source in contexts.items():
@@ -78,13 +78,13 @@ def list_words(target: Mapping[str, Any], contexts: Mapping[str, str]) -> list[s
 
 
 def list_needs(target: Mapping[str, Any]) -> list[str]:
-    """The other targets whose results this one uses as contexts."""
+    """Return the targets whose results this target uses as contexts."""
     sources = (target.get("contexts") or {}).values()
     return [source.removeprefix(TARGET) for source in sources if source.startswith(TARGET)]
 
 
-def order(chosen: list[str], targets: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    """`chosen` and what they need, each after its needs. Raises InvalidArgument."""
+def order_targets(chosen: list[str], targets: Mapping[str, Mapping[str, Any]]) -> list[str]:
+    """Return `chosen` and the targets they need, dependencies first. Raises InvalidArgument."""
     done: list[str] = []
 
     def visit(name: str, on_the_way: tuple[str, ...]) -> None:
@@ -101,9 +101,9 @@ def order(chosen: list[str], targets: Mapping[str, Mapping[str, Any]]) -> list[s
     return done
 
 
-def tidy(target: Mapping[str, Any], *, is_chosen: bool) -> dict[str, Any]:
-    """For `--print`: with the defaults, without what is empty; its texts are templates again."""
-    found = {**target, "context": place(target.get("context", ""))}
+def prepare_for_print(target: Mapping[str, Any], *, is_chosen: bool) -> dict[str, Any]:
+    """Return a target for `--print`: with defaults, without empty values, `${` escaped."""
+    found = {**target, "context": normalise_context(target.get("context", ""))}
     found["dockerfile"] = target.get("dockerfile") or "Dockerfile"
     if not is_chosen:
         found["output"] = [{"type": "cacheonly"}]

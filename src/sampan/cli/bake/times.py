@@ -16,7 +16,7 @@ _FORMS = dict(pair.split("=") for pair in _LETTERS.split())
 _AT_UTC = {"ZZZ": "UTC", "Z": "Z"}
 
 
-def _read(moment: str | float) -> datetime:
+def _parse_time(moment: str | float) -> datetime:
     if isinstance(moment, str):
         found = datetime.fromisoformat(moment)
         if found.tzinfo is None:
@@ -25,21 +25,23 @@ def _read(moment: str | float) -> datetime:
     return datetime.fromtimestamp(int(moment), UTC)
 
 
-def _write(moment: datetime) -> str:
+def _format_rfc3339(moment: datetime) -> str:
     return moment.isoformat(timespec="seconds").replace("+00:00", "Z")
 
 
-def tell_now() -> str:
-    return _write(datetime.now(UTC))
+def format_now() -> str:
+    return _format_rfc3339(datetime.now(UTC))
 
 
 def add_duration(moment: str, duration: str) -> str:
-    return _write(_read(moment) + timedelta(microseconds=parse_duration_ns(duration) / 1000))
+    return _format_rfc3339(
+        _parse_time(moment) + timedelta(microseconds=parse_duration_ns(duration) / 1000)
+    )
 
 
 def format_moment(form: str, moment: str | float) -> str:
-    """`form` has letters for the parts of a time, quotes around other letters, or is `X`."""
-    found = _read(moment)
+    """Format a time by letters such as `YYYY-MM-DD`, with quoted literals; `X` is Unix time."""
+    found = _parse_time(moment)
     if form == "X":
         return str(int(found.timestamp()))
 
@@ -58,7 +60,7 @@ def format_moment(form: str, moment: str | float) -> str:
 
 
 def describe_moment(moment: str | float) -> dict[str, object]:
-    found = _read(moment)
+    found = _parse_time(moment)
     iso = found.isocalendar()
     return {
         "year": found.year,
@@ -71,7 +73,7 @@ def describe_moment(moment: str | float) -> dict[str, object]:
         "hour": found.hour,
         "minute": found.minute,
         "second": found.second,
-        "rfc3339": _write(found),
+        "rfc3339": _format_rfc3339(found),
         "iso_year": iso.year,
         "iso_week": iso.week,
     }

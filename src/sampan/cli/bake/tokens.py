@@ -1,4 +1,4 @@
-"""The words of HCL, one after another."""
+"""The tokenizer of HCL."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ _TOKEN = re.compile(
 )
 
 
-class Tokens:
-    """`_kind` and `_word` are the current word; the text goes on at `_at`."""
+class HclTokenizer:
+    """A tokenizer: `_kind` and `_word` are the current token, and the text goes on at `_at`."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -27,7 +27,7 @@ class Tokens:
         self._mark = ""
 
     def _next(self) -> str:
-        """Go on by one word; return the one that was current."""
+        """Advance by one token, and return the one that was current."""
         passed = self._word
         while True:
             match = _TOKEN.match(self._text, self._at)
@@ -47,6 +47,7 @@ class Tokens:
         return BadHcl(f"line {self._text.count(chr(10), 0, self._at) + 1}: {what}")
 
     def _take(self, sign: str) -> bool:
+        """Skip the current token if it is `sign`, and return whether it was."""
         if self._kind != "sign" or self._word != sign:
             return False
         self._next()

@@ -22,7 +22,7 @@ class BadHcl(InvalidArgument):
 
 
 def to_text(value: object) -> str:
-    """Raises BadHcl for null, lists and objects."""
+    """Convert a scalar to text. Raises BadHcl for null, lists and objects."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, float):
@@ -33,7 +33,7 @@ def to_text(value: object) -> str:
 
 
 def to_number(value: object) -> Number:
-    """Raises BadHcl for what is neither a number nor the text of one."""
+    """Convert a number or its text to a number. Raises BadHcl."""
     try:
         if isinstance(value, str):
             value = int(value) if value.removeprefix("-").isdigit() else float(value)
@@ -45,7 +45,7 @@ def to_number(value: object) -> Number:
 
 
 def to_boolean(value: object) -> bool:
-    """Raises BadHcl for what is neither true nor false, nor the text of it."""
+    """Convert a boolean or its text to a boolean. Raises BadHcl."""
     found = BOOLEANS.get(value) if isinstance(value, str) else value
     if not isinstance(found, bool):
         raise BadHcl(f"{value!r} is neither true nor false")
@@ -53,14 +53,14 @@ def to_boolean(value: object) -> bool:
 
 
 def to_list(value: object) -> list[Any]:
-    """Raises BadHcl."""
+    """Return the value if it is a list. Raises BadHcl."""
     if not isinstance(value, list):
         raise BadHcl(f"{value!r} is no list")
     return value
 
 
 def to_object(value: object) -> dict[str, Any]:
-    """Raises BadHcl."""
+    """Return the value if it is an object. Raises BadHcl."""
     if not isinstance(value, dict):
         raise BadHcl(f"{value!r} is no object")
     return value

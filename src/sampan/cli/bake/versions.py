@@ -14,18 +14,20 @@ _LAST = (2, 0, "")  # a release comes after all its candidates
 
 
 def is_version_in(version: str, constraint: str) -> bool:
-    """For `>= 1.2, < 2`, `~1.2.3`, `^1`, `1.x`, `1.2 - 1.4`, with `||` between alternatives.
+    """Return whether a version meets a constraint. Raises ValueError.
 
-    Raises ValueError.
+    Constraints look like `>= 1.2, < 2`, `~1.2.3`, `^1`, `1.x` or `1.2 - 1.4`, with `||` between
+    alternatives.
     """
     constraint = re.sub(r"(\S+)\s+-\s+(\S+)", r">=\1 <=\2", constraint)
     return any(
-        all(_fits(version, sign, bound) for sign, bound in _DEMAND.findall(choice))
+        all(_meets_bound(version, sign, bound) for sign, bound in _DEMAND.findall(choice))
         for choice in constraint.split("||")
     )
 
 
 def _parse(text: str) -> tuple[list[int], str]:
+    """Return a version's numbers and its pre-release part. Raises ValueError."""
     match = _VERSION.fullmatch(text)
     if match is None:
         raise ValueError(f"{text!r} is no version")
@@ -39,7 +41,7 @@ def _make_key(numbers: list[int], candidate: str = "") -> Key:
     return [*numbers, 0, 0, 0][:3], names if candidate else [_LAST]
 
 
-def _fits(version: str, sign: str, bound: str) -> bool:
+def _meets_bound(version: str, sign: str, bound: str) -> bool:
     numbers, candidate = _parse(bound)
     own = _parse(version)
     if own[1] and not candidate:

@@ -22,7 +22,7 @@ _HELP = f"""Print a script that completes command lines in a shell: {", ".join(S
          for good: sampan completion fish > ~/.config/fish/completions/sampan.fish"""
 
 
-def script(context: Context, _flags: Flags, words: list[str]) -> int:
+def run_completion(context: Context, _flags: Flags, words: list[str]) -> int:
     from sampan.cli.completion.scripts import SCRIPTS
 
     shell = words[0]
@@ -32,22 +32,22 @@ def script(context: Context, _flags: Flags, words: list[str]) -> int:
     return 0
 
 
-def answer(context: Context, _flags: Flags, words: list[str]) -> int:
-    """Always succeeds: what can't be found out has no candidates."""
-    from sampan.cli.completion.line import complete, global_words
+def run_complete(context: Context, _flags: Flags, words: list[str]) -> int:
+    """Print the candidates for the last word; errors yield no candidates and status 0."""
+    from sampan.cli.completion.line import complete, take_global_words
     from sampan.cli.context import Context as Connected
     from sampan.cli.flags import parse
-    from sampan.cli.main import GLOBAL_FLAGS, single_host, tls_files
+    from sampan.cli.main import GLOBAL_FLAGS, find_tls_files, read_host
     from sampan.errors import SampanError
 
     words = words or [""]
     try:
-        given, _ = parse(GLOBAL_FLAGS, global_words(GLOBAL_FLAGS, words[:-1]))
+        given, _ = parse(GLOBAL_FLAGS, take_global_words(GLOBAL_FLAGS, words[:-1]))
         asking = Connected(
             context.environment,
-            host=single_host(given) or context.host,
+            host=read_host(given) or context.host,
             chosen=given.text("context"),
-            tls=tls_files(given, context.environment),
+            tls=find_tls_files(given, context.environment),
             config_dir=given.text("config"),
         )
         found = complete(asking, GLOBAL_FLAGS, words)
@@ -57,5 +57,5 @@ def answer(context: Context, _flags: Flags, words: list[str]) -> int:
     return 0
 
 
-COMPLETION = Command(script, "SHELL", least=1, most=1, description=_HELP)
-COMPLETE = Command(answer, "WORD...", most=None, raw=True)
+COMPLETION = Command(run_completion, "SHELL", least=1, most=1, description=_HELP)
+COMPLETE = Command(run_complete, "WORD...", most=None, raw=True)

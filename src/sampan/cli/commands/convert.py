@@ -1,7 +1,7 @@
-"""`convert --to kubernetes|ecs`: a Compose project as manifests for others to run.
+"""`convert --to kubernetes|ecs`: a Compose project as manifests for other orchestrators.
 
-Manifests go to standard output or, one file each, into a directory; the report of what they can't
-say goes to standard error (and, in YAML, into comments above). Exit status 3 with `--strict` when
+Manifests go to standard output or, one file each, into a directory. The report of what they can't
+express goes to standard error and, in YAML, into comments. With `--strict` the exit status is 3 if
 something was dropped.
 """
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
-    from sampan.compose.convert.report import Report, Source
+    from sampan.compose.convert.report import ConversionReport, ConversionSource
 
 TARGETS = ("kubernetes", "ecs")
 TYPES = ("LoadBalancer", "NodePort")
@@ -27,7 +27,7 @@ SECRET = "-secret.yaml"  # for the owner's eyes only  # noqa: S105 - the end of 
 DROPPED = 3  # the exit status of --strict
 
 
-def _one_of(*known: str) -> Callable[[str], str]:
+def _make_choice_check(*known: str) -> Callable[[str], str]:
     def check(text: str) -> str:
         if text not in known:
             raise ValueError(f"must be one of {', '.join(known)}")
@@ -36,32 +36,32 @@ def _one_of(*known: str) -> Callable[[str], str]:
     return check
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_convert(context: Context, flags: Flags, names: list[str]) -> int:
     if not flags.text("to"):
         raise Exit(1, f"--to is needed: one of {', '.join(TARGETS)}")
-    source = _source(context, flags, names)
+    source = _load_source(context, flags, names)
     if flags.text("to") == "ecs":
-        texts, report = _ecs(source)
+        texts, report = _convert_to_ecs(source)
     else:
-        texts, report = _kubernetes(source, flags)
+        texts, report = _convert_to_kubernetes(source, flags)
     _write(context, flags.text("output"), texts)
-    _tell(context, flags.text("report"), report)
+    _print_report(context, flags.text("report"), report)
     return DROPPED if flags.on("strict") and report.lossy else 0
 
 
 def _is_compose_file(word: str) -> bool:
-    """`convert --to ecs compose.yaml` says `-f compose.yaml`: nobody calls a service so."""
+    """Return whether an argument names an existing YAML file, and so stands for `-f FILE`."""
     from pathlib import Path
 
     return word.endswith((".yaml", ".yml")) and Path(word).is_file()
 
 
-def _source(context: Context, flags: Flags, names: list[str]) -> Source:
-    from sampan.compose.convert.source import load
+def _load_source(context: Context, flags: Flags, names: list[str]) -> ConversionSource:
+    from sampan.compose.convert.source import load_source
     from sampan.compose.load.load import LoadOptions
 
     files = [*flags.items("file"), *filter(_is_compose_file, names)]
-    source = load(
+    source = load_source(
         LoadOptions(
             files=files,
             project_directory=flags.text("project-directory"),
@@ -80,25 +80,27 @@ def _source(context: Context, flags: Flags, names: list[str]) -> Source:
     return source
 
 
-def _kubernetes(source: Source, flags: Flags) -> tuple[dict[str, str], Report]:
-    """Texts by file name; the one without a name is for standard output."""
-    from sampan.compose.convert.kubernetes import kubernetes
-    from sampan.compose.convert.report import documents, files
+def _convert_to_kubernetes(
+    source: ConversionSource, flags: Flags
+) -> tuple[dict[str, str], ConversionReport]:
+    """Return the manifests by file name ("" has all, for standard output), and the report."""
+    from sampan.compose.convert.kubernetes import convert_to_kubernetes
+    from sampan.compose.convert.report import format_documents, format_files
 
-    manifests, report = kubernetes(
+    manifests, report = convert_to_kubernetes(
         source,
         service_type=flags.text("service-type"),
         volumes_at_root=flags.on("volumes-at-root"),
     )
-    return {"": documents(manifests, report), **files(manifests)}, report
+    return {"": format_documents(manifests, report), **format_files(manifests)}, report
 
 
-def _ecs(source: Source) -> tuple[dict[str, str], Report]:
-    from sampan.compose.convert.ecs import ecs
-    from sampan.compose.convert.report import task_definition
+def _convert_to_ecs(source: ConversionSource) -> tuple[dict[str, str], ConversionReport]:
+    from sampan.compose.convert.ecs import convert_to_ecs
+    from sampan.compose.convert.report import format_task_definition
 
-    definition, report = ecs(source)
-    text = task_definition(definition)
+    definition, report = convert_to_ecs(source)
+    text = format_task_definition(definition)
     return {"": text, f"{definition['family']}-taskdefinition.json": text}, report
 
 
@@ -121,7 +123,7 @@ def _write(context: Context, place: str, texts: dict[str, str]) -> None:
         raise Exit(1, f"can't write to {place}: {error.strerror}") from error
 
 
-def _tell(context: Context, form: str, report: Report) -> None:
+def _print_report(context: Context, form: str, report: ConversionReport) -> None:
     if form == "json":
         from sampan.compose.model.encode import to_json
 
@@ -131,7 +133,7 @@ def _tell(context: Context, form: str, report: Report) -> None:
 
 
 CONVERT = Command(
-    run,
+    run_convert,
     "--to kubernetes|ecs [OPTIONS] [FILE...] [SERVICE...]",
     most=None,
     description="Convert a Compose project to manifests for Kubernetes or Amazon ECS",
@@ -148,7 +150,7 @@ CONVERT = Command(
             "string",
             'How to report what can\'t be said, on standard error ("text", "json")',
             default="text",
-            check=_one_of(*FORMS),
+            check=_make_choice_check(*FORMS),
         ),
         Flag(
             "service-type",
@@ -156,7 +158,7 @@ CONVERT = Command(
             "string",
             'Kubernetes: what publishes ports ("LoadBalancer", "NodePort")',
             default="LoadBalancer",
-            check=_one_of(*TYPES),
+            check=_make_choice_check(*TYPES),
         ),
         Flag("strict", "", "bool", "Exit with status 3 if anything was dropped"),
         Flag(
@@ -164,7 +166,7 @@ CONVERT = Command(
             "",
             "string",
             'What to convert to ("kubernetes", "ecs")',
-            check=_one_of(*TARGETS),
+            check=_make_choice_check(*TARGETS),
         ),
         Flag(
             "volumes-at-root",

@@ -1,4 +1,4 @@
-"""`daemon`: runs the engine in this process; its own flags are the daemon's business."""
+"""`daemon`: runs the engine in this process, which parses its own flags."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def run(_context: Context, _flags: Flags, words: list[str]) -> int:
+def run_daemon(_context: Context, _flags: Flags, words: list[str]) -> int:
     # By name: the daemon is no library of the command line, only the process it turns into.
     module = __import__("sampan.daemon.main", fromlist=["entry"])
     return int(module.entry(words))
 
 
-DAEMON = Command(run, "[OPTIONS]", most=None, raw=True)
+DAEMON = Command(run_daemon, "[OPTIONS]", most=None, raw=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
 from sampan.cli.output import TEMPLATE_STATUS, parse_template, unescape
-from sampan.cli.references import platform_query
+from sampan.cli.references import make_platform_query
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.errors import SampanError
@@ -25,14 +25,14 @@ KINDS = ("container", "image", "network", "volume", "service", "task", "node", "
 OF_SWARM = frozenset({"service", "task", "node", "secret", "config"})
 
 
-def _getter(context: Context, kind: str, flags: Flags) -> Get:
+def _make_getter(context: Context, kind: str, flags: Flags) -> Get:
     if kind == "container":
         query = [("size", "1")] if flags.on("size") else []
         return lambda name: context.client.get(
             f"/containers/{quote(name.removeprefix('/'))}/json", query
         )
     if kind == "image":
-        platform = platform_query(flags.text("platform"))
+        platform = make_platform_query(flags.text("platform"))
         return lambda name: context.client.get(f"/images/{quote(name, '/:@')}/json", platform)
     if kind == "network":
         verbose = [("verbose", "true")] if flags.on("verbose") else []
@@ -41,15 +41,15 @@ def _getter(context: Context, kind: str, flags: Flags) -> Get:
         return lambda name: context.client.get(f"/volumes/{quote(name)}")
     if kind in OF_SWARM:
         return lambda name: context.client.get(f"/{kind}s/{quote(name)}")
-    raise Exit(1, f'unknown type: "{kind}": {_must_be_one()}')
+    raise Exit(1, f'unknown type: "{kind}": {_format_kinds()}')
 
 
-def _must_be_one() -> str:
+def _format_kinds() -> str:
     return "must be one of " + ", ".join(f'"{each}"' for each in sorted(KINDS))
 
 
-def _any_kind(context: Context, flags: Flags) -> Get:
-    getters = [(kind, _getter(context, kind, flags)) for kind in KINDS]
+def _make_any_kind_getter(context: Context, flags: Flags) -> Get:
+    getters = [(kind, _make_getter(context, kind, flags)) for kind in KINDS]
 
     def get(name: str) -> Any:
         for kind, getter in getters:
@@ -68,6 +68,7 @@ def _any_kind(context: Context, flags: Flags) -> Get:
 
 
 def _collect(get: Get, names: Sequence[str]) -> tuple[list[Any], list[str]]:
+    """Return the objects found for the names, and the messages of the failures."""
     found: list[Any] = []
     failures: list[str] = []
     for name in names:
@@ -78,35 +79,36 @@ def _collect(get: Get, names: Sequence[str]) -> tuple[list[Any], list[str]]:
     return found, failures
 
 
-def _templated(found: Sequence[Any], text: str) -> tuple[str, str]:
-    """The output, and why it stops early (""). Raises Exit when the template can't be parsed.
+def _render_all(found: Sequence[Any], text: str) -> tuple[str, str]:
+    """Return the rendered objects, and the error that stopped the rendering, or "".
 
-    Of nothing it's one empty line, which scripts read as an empty value.
+    No objects give one empty line, which scripts read as an empty value. Raises Exit if the
+    template can't be parsed.
     """
-    from sampan.cli.shapes import typed
+    from sampan.cli.shapes import to_go_value
     from sampan.lib.gotemplate.nodes import TemplateError
 
     template = parse_template(unescape(text), status=TEMPLATE_STATUS)
     lines: list[str] = []
     for item in found:
         try:
-            lines.append(template.render(typed(item)) + "\n")
+            lines.append(template.render(to_go_value(item)) + "\n")
         except TemplateError as error:
             return "".join(lines) + "\n", f"template parsing error: {error}"
     return "".join(lines) or "\n", ""
 
 
 def show(context: Context, format_text: str, get: Get, names: Sequence[str]) -> int:
-    """Prints what `get` finds for the names, then the failures; status 1 if there are any."""
+    """Print the objects that `get` finds for the names, then the failures; return 1 if any."""
     if format_text not in {"", "json"}:
-        _templated((), format_text)
+        _render_all((), format_text)
     found, failures = _collect(get, names)
     if not format_text:
         context.out(encode_indented(found) + "\n")
     elif format_text == "json":
         context.out(encode(found) + "\n")
     else:
-        text, failure = _templated(found, format_text)
+        text, failure = _render_all(found, format_text)
         context.out(text)
         failures = [failure] if failure else failures
     for failure in failures:
@@ -126,17 +128,17 @@ def show_or_describe(
     return 0
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     kind = flags.text("type")
     if flags.given("type") and not kind:
-        raise Exit(1, f"type is empty: {_must_be_one()}")
-    get = _getter(context, kind, flags) if kind else _any_kind(context, flags)
+        raise Exit(1, f"type is empty: {_format_kinds()}")
+    get = _make_getter(context, kind, flags) if kind else _make_any_kind_getter(context, flags)
     return show(context, flags.text("format"), get, names)
 
 
-def _of(kind: str) -> Callable[[Context, Flags, list[str]], int]:
+def _make_inspect_verb(kind: str) -> Callable[[Context, Flags, list[str]], int]:
     return lambda context, flags, names: show(
-        context, flags.text("format"), _getter(context, kind, flags), names
+        context, flags.text("format"), _make_getter(context, kind, flags), names
     )
 
 
@@ -144,7 +146,7 @@ _FORMAT = Flag("format", "f", "string", "Format output: json, or a Go template")
 _SIZE = Flag("size", "s", "bool", "Display total file sizes if the type is container")
 
 INSPECT = Command(
-    run,
+    run_inspect,
     "[OPTIONS] NAME|ID [NAME|ID...]",
     flags=(
         _FORMAT,
@@ -155,14 +157,14 @@ INSPECT = Command(
     most=None,
 )
 INSPECT_CONTAINER = Command(
-    _of("container"),
+    _make_inspect_verb("container"),
     "[OPTIONS] CONTAINER [CONTAINER...]",
     flags=(_FORMAT, _SIZE),
     least=1,
     most=None,
 )
 INSPECT_IMAGE = Command(
-    _of("image"),
+    _make_inspect_verb("image"),
     "[OPTIONS] IMAGE [IMAGE...]",
     flags=(
         _FORMAT,
@@ -172,12 +174,16 @@ INSPECT_IMAGE = Command(
     most=None,
 )
 INSPECT_NETWORK = Command(
-    _of("network"),
+    _make_inspect_verb("network"),
     "[OPTIONS] NETWORK [NETWORK...]",
     flags=(_FORMAT, Flag("verbose", "v", "bool", "Verbose output for diagnostics")),
     least=1,
     most=None,
 )
 INSPECT_VOLUME = Command(
-    _of("volume"), "[OPTIONS] VOLUME [VOLUME...]", flags=(_FORMAT,), least=1, most=None
+    _make_inspect_verb("volume"),
+    "[OPTIONS] VOLUME [VOLUME...]",
+    flags=(_FORMAT,),
+    least=1,
+    most=None,
 )

@@ -34,8 +34,8 @@ CACHE_WARNING = "WARNING! This will remove all dangling build cache."
 WHOLE_CACHE_WARNING = "WARNING! This will remove all build cache."
 
 
-def _filters(context: Context, flags: Flags) -> Filters:
-    """The filters of the command line and `pruneFilters` of the configuration file."""
+def _read_filters(context: Context, flags: Flags) -> Filters:
+    """Return the command line's filters plus `pruneFilters` of the configuration file."""
     filters = flags.filters()
     configured = context.config.values.get("pruneFilters") or ()
     for item in configured:
@@ -49,30 +49,30 @@ def _post(context: Context, noun: str, filters: Filters) -> Any:
     return context.client.post(f"/{noun}/prune", query) or {}
 
 
-def _reclaimed(context: Context, size_bytes: int) -> None:
+def _print_reclaimed(context: Context, size_bytes: int) -> None:
     from sampan.lib.units import human_size
 
     context.out(f"Total reclaimed space: {human_size(size_bytes)}\n")
 
 
-def _lines(title: str, lines: list[str]) -> str:
+def _format_section(title: str, lines: list[str]) -> str:
     return f"{title}:\n" + "".join(line + "\n" for line in lines) + "\n" if lines else ""
 
 
 def prune_containers(context: Context, filters: Filters) -> tuple[int, str]:
     answer = _post(context, "containers", filters)
-    text = _lines("Deleted Containers", answer.get("ContainersDeleted") or [])
+    text = _format_section("Deleted Containers", answer.get("ContainersDeleted") or [])
     return answer.get("SpaceReclaimed") or 0, text
 
 
 def prune_networks(context: Context, filters: Filters) -> tuple[int, str]:
     answer = _post(context, "networks", filters)
-    return 0, _lines("Deleted Networks", answer.get("NetworksDeleted") or [])
+    return 0, _format_section("Deleted Networks", answer.get("NetworksDeleted") or [])
 
 
 def prune_volumes(context: Context, filters: Filters) -> tuple[int, str]:
     answer = _post(context, "volumes", filters)
-    text = _lines("Deleted Volumes", answer.get("VolumesDeleted") or [])
+    text = _format_section("Deleted Volumes", answer.get("VolumesDeleted") or [])
     return answer.get("SpaceReclaimed") or 0, text
 
 
@@ -82,18 +82,18 @@ def prune_images(context: Context, filters: Filters, *, whole: bool) -> tuple[in
         f"untagged: {step['Untagged']}" if step.get("Untagged") else f"deleted: {step['Deleted']}"
         for step in answer.get("ImagesDeleted") or ()
     ]
-    return answer.get("SpaceReclaimed") or 0, _lines("Deleted Images", lines)
+    return answer.get("SpaceReclaimed") or 0, _format_section("Deleted Images", lines)
 
 
 def prune_cache(
     context: Context, filters: Filters, *, whole: bool, bounds: Mapping[str, int] | None = None
 ) -> tuple[int, str]:
-    """`bounds` are in bytes, by the API's names."""
+    """Prune the build cache; return the bytes freed and the report. `bounds` are in bytes."""
     query = [("all", "1")] if whole else []
     query += [(name, str(size_bytes)) for name, size_bytes in (bounds or {}).items() if size_bytes]
     query += encode_filters(filters)
     answer = context.client.post("/build/prune", query) or {}
-    text = _lines("Deleted build cache objects", answer.get("CachesDeleted") or [])
+    text = _format_section("Deleted build cache objects", answer.get("CachesDeleted") or [])
     return answer.get("SpaceReclaimed") or 0, text
 
 
@@ -102,31 +102,31 @@ def _prune(context: Context, flags: Flags, warning: str, act: Callable[[], tuple
     if flags.on("force") or context.confirm(warning):
         size_bytes, text = act()
         context.out(text)
-        _reclaimed(context, size_bytes)
+        _print_reclaimed(context, size_bytes)
     return 0
 
 
-def containers(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    filters = _filters(context, flags)
+def run_container_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    filters = _read_filters(context, flags)
     return _prune(context, flags, CONTAINERS_WARNING, lambda: prune_containers(context, filters))
 
 
-def images(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    filters, whole = _filters(context, flags), flags.on("all")
+def run_image_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    filters, whole = _read_filters(context, flags), flags.on("all")
     warning = IMAGES_WARNING if whole else DANGLING_WARNING
     return _prune(context, flags, warning, lambda: prune_images(context, filters, whole=whole))
 
 
-def networks(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_network_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
     if not flags.on("force") and not context.confirm(NETWORKS_WARNING):
         return 0
-    _, text = prune_networks(context, _filters(context, flags))
+    _, text = prune_networks(context, _read_filters(context, flags))
     context.out(text)
     return 0
 
 
-def volumes(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    filters = _filters(context, flags)
+def run_volume_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    filters = _read_filters(context, flags)
     whole = flags.on("all")
     if whole:
         if "all" in filters:
@@ -136,7 +136,7 @@ def volumes(context: Context, flags: Flags, _arguments: list[str]) -> int:
     return _prune(context, flags, warning, lambda: prune_volumes(context, filters))
 
 
-def build_cache(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_builder_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
     check_builder(context, flags)
     filters, whole = flags.filters(), flags.on("all")
     warning = WHOLE_CACHE_WARNING if whole else CACHE_WARNING
@@ -146,7 +146,7 @@ def build_cache(context: Context, flags: Flags, _arguments: list[str]) -> int:
     )
 
 
-def _system_warning(flags: Flags) -> str:
+def _format_system_warning(flags: Flags) -> str:
     whole = flags.on("all")
     lines = ["all stopped containers", "all networks not used by at least one container"]
     if flags.on("volumes"):
@@ -164,11 +164,11 @@ def _system_warning(flags: Flags) -> str:
     return text
 
 
-def system(context: Context, flags: Flags, _arguments: list[str]) -> int:
-    filters = _filters(context, flags)
+def run_system_prune(context: Context, flags: Flags, _arguments: list[str]) -> int:
+    filters = _read_filters(context, flags)
     if flags.on("volumes") and "until" in filters:
         raise Exit(1, 'ERROR: The "until" filter is not supported with "--volumes"')
-    if not flags.on("force") and not context.confirm(_system_warning(flags)):
+    if not flags.on("force") and not context.confirm(_format_system_warning(flags)):
         return 0
     whole = flags.on("all")
     steps = [prune_containers(context, filters), prune_networks(context, filters)]
@@ -178,17 +178,17 @@ def system(context: Context, flags: Flags, _arguments: list[str]) -> int:
     steps.append(prune_cache(context, filters, whole=whole))
     for _, text in steps:
         context.out(text)
-    _reclaimed(context, sum(size for size, _ in steps))
+    _print_reclaimed(context, sum(size for size, _ in steps))
     return 0
 
 
 _FILTER = Flag("filter", "", "filter", 'Provide filter values (e.g. "label=<key>=<value>")')
 _FORCE = Flag("force", "f", "bool", "Do not prompt for confirmation")
 
-CONTAINERS = Command(containers, "[OPTIONS]", flags=(_FILTER, _FORCE))
-NETWORKS = Command(networks, "[OPTIONS]", flags=(_FILTER, _FORCE))
+CONTAINERS = Command(run_container_prune, "[OPTIONS]", flags=(_FILTER, _FORCE))
+NETWORKS = Command(run_network_prune, "[OPTIONS]", flags=(_FILTER, _FORCE))
 IMAGES = Command(
-    images,
+    run_image_prune,
     "[OPTIONS]",
     flags=(
         Flag("all", "a", "bool", "Remove all unused images, not just dangling ones"),
@@ -197,7 +197,7 @@ IMAGES = Command(
     ),
 )
 VOLUMES = Command(
-    volumes,
+    run_volume_prune,
     "[OPTIONS]",
     flags=(
         Flag("all", "a", "bool", "Remove all unused volumes, not just anonymous ones"),
@@ -206,7 +206,7 @@ VOLUMES = Command(
     ),
 )
 BUILD_CACHE = Command(
-    build_cache,
+    run_builder_prune,
     "[OPTIONS]",
     flags=(
         Flag("all", "a", "bool", "Remove all unused build cache, not just dangling ones"),
@@ -221,7 +221,7 @@ BUILD_CACHE = Command(
     ),
 )
 SYSTEM = Command(
-    system,
+    run_system_prune,
     "[OPTIONS]",
     flags=(
         Flag("all", "a", "bool", "Remove all unused images not just dangling ones"),

@@ -42,20 +42,20 @@ COLUMNS: dict[str, Any] = {
 FIELDS = ("Status", "Name", "For", "Found", "Why")
 
 
-def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
     from sampan.setup.findings import would_run
 
     if flags.on("from-docker") or flags.on("back"):
         return _move(context, flags)
     if flags.on("service"):
-        return _service(context, yes=flags.on("yes"))
+        return _install_service(context, yes=flags.on("yes"))
     findings = _look(flags.text("data-root"))
     if flags.on("install") and _install(context, flags, findings):
         findings = _look(flags.text("data-root"))
     chosen = flags.text("format")
     context.out(Listing("setup.finding", COLUMNS, FIELDS).text(findings, chosen))
     if chosen in {"", "table"}:
-        context.out(_advice(findings))
+        context.out(_format_advice(findings))
     return 0 if would_run(findings) else 1
 
 
@@ -69,6 +69,7 @@ def _move(context: Context, flags: Flags) -> int:
 
 
 def _look(data_root: str) -> list[Finding]:
+    """Inspect this machine for what an engine, a hub and a swarm need."""
     from sampan.client.transport import DEFAULT_HOST
     from sampan.lib.needs import family
     from sampan.setup.inspection import Place, inspect
@@ -76,11 +77,13 @@ def _look(data_root: str) -> list[Finding]:
     return inspect(Place(Path(data_root), DEFAULT_HOST, BRIDGE), family())
 
 
-def _advice(findings: Sequence[Finding]) -> str:
-    """What the table means, and what to do."""
+def _format_advice(findings: Sequence[Finding]) -> str:
+    """Return the verdict below the table, with the remedies."""
     from sampan.setup.findings import Status, would_run
 
-    lines = ["", _verdict(findings)] if not would_run(findings) else ["", "An engine runs here."]
+    lines = (
+        ["", _format_verdict(findings)] if not would_run(findings) else ["", "An engine runs here."]
+    )
     for status in (Status.MISSING, Status.UNKNOWN, Status.OPTIONAL):
         lines += [
             f"  {each.name} ({status}): {each.remedy}"
@@ -88,12 +91,12 @@ def _advice(findings: Sequence[Finding]) -> str:
             if each.status is status and each.remedy and each.need is None
         ]
     for status in (Status.MISSING, Status.OPTIONAL):
-        if command := _command(findings, status):
+        if command := _make_install_command(findings, status):
             lines += ["", f"What is {status}:", f"  {' '.join(command)}"]
     return "\n".join(lines) + "\n"
 
 
-def _verdict(findings: Sequence[Finding]) -> str:
+def _format_verdict(findings: Sequence[Finding]) -> str:
     from sampan.setup.findings import Status
 
     missing = [each.name for each in findings if each.status is Status.MISSING]
@@ -103,7 +106,7 @@ def _verdict(findings: Sequence[Finding]) -> str:
     return f"Whether an engine runs here can't be told: {', '.join(unknown)}."
 
 
-def _command(findings: Sequence[Finding], *statuses: Status) -> list[str]:
+def _make_install_command(findings: Sequence[Finding], *statuses: Status) -> list[str]:
     from sampan.lib.needs import family, install_command
     from sampan.setup.findings import needs_of
 
@@ -111,11 +114,11 @@ def _command(findings: Sequence[Finding], *statuses: Status) -> list[str]:
 
 
 def _install(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
-    """Whether something was installed."""
+    """Install the missing packages if the user agrees, and return whether any was installed."""
     from sampan.setup.findings import Status, needs_of
 
     statuses = [Status.MISSING, *([Status.OPTIONAL] if flags.on("all") else [])]
-    command = _command(findings, *statuses)
+    command = _make_install_command(findings, *statuses)
     if not command:
         _explain_nothing(context, needs_of(findings, *statuses))
         return False
@@ -141,7 +144,7 @@ def _need_root(flag: str) -> None:
 
 
 def _carry_out(command: list[str]) -> None:
-    """With the user's terminal; packages' own services stay as their distribution has them."""
+    """Run the package manager's command on the user's terminal. Raises Exit if it fails."""
     import subprocess
 
     steps = [["apt-get", "update"], command] if command[0] == "apt-get" else [command]
@@ -152,7 +155,7 @@ def _carry_out(command: list[str]) -> None:
             raise Exit(1, f"{' '.join(step)}: exit status {status}")
 
 
-def _service(context: Context, *, yes: bool) -> int:
+def _install_service(context: Context, *, yes: bool) -> int:
     from sampan.client.transport import DEFAULT_HOST
     from sampan.setup import service
 
@@ -164,12 +167,12 @@ def _service(context: Context, *, yes: bool) -> int:
     for path in service.write(init, command):
         context.say(f"wrote {path}")
     if not runs:
-        context.say(f"{init.name} doesn't run here. Where it does:{_enabling_text(init)}")
+        context.say(f"{init.name} doesn't run here. Where it does:{_format_enabling(init)}")
         return 0
     if init.after_writing:
         service.run(init.after_writing)
-    if not yes and not context.confirm(f"This will run:{_enabling_text(init)}"):
-        context.say(f"To enable it later:{_enabling_text(init)}")
+    if not yes and not context.confirm(f"This will run:{_format_enabling(init)}"):
+        context.say(f"To enable it later:{_format_enabling(init)}")
         return 0
     for step in init.enabling:
         service.run(step)
@@ -180,12 +183,12 @@ def _service(context: Context, *, yes: bool) -> int:
     return 0
 
 
-def _enabling_text(init: Init) -> str:
+def _format_enabling(init: Init) -> str:
     return "".join(f"\n  {' '.join(step)}" for step in init.enabling)
 
 
 SETUP = Command(
-    run,
+    run_setup,
     "[OPTIONS]",
     description="Check what this machine needs to run an engine, a hub and a swarm.\n"
     "Exit status 0 if an engine would run",

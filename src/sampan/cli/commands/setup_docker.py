@@ -7,7 +7,7 @@ import sys
 import time
 
 from sampan.cli.command import Exit
-from sampan.cli.human import size3
+from sampan.cli.human import format_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ BAR_WIDTH = 30
 BYTES_A_SECOND = 100_000_000  # read, hashed and written by an ordinary disk
 
 
-class Bars:
+class CopyProgress:
     """One line for each thing that is copied, redrawn on a terminal."""
 
     def __init__(self, context: Context) -> None:
@@ -48,7 +48,7 @@ class Bars:
                 drawn_s, self._open = now_s, True
                 full = min(done * BAR_WIDTH // max(total, 1), BAR_WIDTH)
                 bar = "=" * full + " " * (BAR_WIDTH - full)
-                self._context.out(f"\r\033[K[{bar}] {size3(done)} {what}")
+                self._context.out(f"\r\033[K[{bar}] {format_size(done)} {what}")
                 sys.stdout.flush()
 
         return advance
@@ -64,7 +64,9 @@ class Bars:
 
 
 def _clients(context: Context, flags: Flags) -> tuple[Client, Client]:
-    """Docker's and ours."""
+    """Return clients of Docker's engine and of ours. Raises Exit unless both are local and
+    differ.
+    """
     from sampan.client.api import Client
     from sampan.client.transport import Endpoint
 
@@ -72,13 +74,13 @@ def _clients(context: Context, flags: Flags) -> tuple[Client, Client]:
     for each in (docker, ours):
         if not each.endpoint.path:
             raise Exit(1, f"{each.endpoint.address} isn't on this machine")
-    if _place(docker) == _place(ours):
+    if _resolve_socket_folder(docker) == _resolve_socket_folder(ours):
         raise Exit(1, f"{ours.endpoint.address} is Docker's: say Sampan's with -H")
     return docker, ours
 
 
-def _place(client: Client) -> str:
-    """/var/run is /run. The socket itself isn't followed: Docker's may be a link to ours."""
+def _resolve_socket_folder(client: Client) -> str:
+    """Return the socket's path with its folder resolved; Docker's socket may link to ours."""
     folder, name = os.path.split(client.endpoint.path)
     return os.path.join(os.path.realpath(folder), name)
 
@@ -101,7 +103,7 @@ def move_in(context: Context, flags: Flags) -> int:
     docker, ours = _clients(context, flags)
     if "sampan" not in ours.get("/version")["Version"]:
         raise Exit(1, f"{ours.endpoint.address} is no Sampan engine: say its address with -H")
-    journal, bars = _journal(ours, flags.text("data-root")), Bars(context)
+    journal, bars = _journal(ours, flags.text("data-root")), CopyProgress(context)
     journal.lock()
     if journal.data.stage is Stage.RETURNING:
         raise Exit(1, "the way back to Docker has begun: end it first with `sampan setup --back`")
@@ -120,11 +122,11 @@ def move_in(context: Context, flags: Flags) -> int:
     failed = moving.arrive()
     if failed and _undo(context, flags, MovingBack(docker, ours, journal, bars)):
         return 1
-    return _tell_end(bars, failed, "Everything runs here now.", "--from-docker")
+    return _report_outcome(bars, failed, "Everything runs here now.", "--from-docker")
 
 
 def _undo(context: Context, flags: Flags, back: MovingBack) -> bool:
-    """Hand everything to dockerd again, if the user doesn't want to stay; whether that's done."""
+    """Offer to hand everything back to dockerd, and return whether that succeeded."""
     context.say("Not everything runs here, see above.")
     question = "Now Docker runs everything again, with what has changed meanwhile."
     if not flags.on("yes") and not context.confirm(question):
@@ -138,8 +140,8 @@ def _undo(context: Context, flags: Flags, back: MovingBack) -> bool:
     return True
 
 
-def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: Bars) -> bool:
-    """The list, the half that disturbs nobody, and whether the other may follow."""
+def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: CopyProgress) -> bool:
+    """Show what will move and copy images and volumes; return whether to switch over now."""
     import shutil
     from pathlib import Path
 
@@ -198,7 +200,7 @@ def _prepare(context: Context, flags: Flags, moving: MovingIn, bars: Bars) -> bo
 
 
 def describe(new: Inventory, settings: Settings, free_bytes: int) -> str:
-    """What would move, with sizes; what stays, with the reason; how long it takes at most."""
+    """Return the table of what would move or stay, with sizes, reasons and the longest duration."""
     from sampan.takeover.images import name_image
     from sampan.takeover.inventory import (
         PREDEFINED,
@@ -207,7 +209,7 @@ def describe(new: Inventory, settings: Settings, free_bytes: int) -> str:
         why_volume_stays,
     )
 
-    rows = [("image", name_image(one), size3(one.size), "") for one in new.images]
+    rows = [("image", name_image(one), format_size(one.size), "") for one in new.images]
     total = sum(one.size for one in new.images)
     kinds = (
         ("volume", new.volumes, why_volume_stays, "Name"),
@@ -220,7 +222,7 @@ def describe(new: Inventory, settings: Settings, free_bytes: int) -> str:
                 continue  # every engine has its own
             size_bytes, reason = new.sizes.get(each[key], 0), why(each)
             total += 0 if reason else size_bytes
-            shown = size3(size_bytes) if kind != "network" else ""
+            shown = format_size(size_bytes) if kind != "network" else ""
             rows.append((kind, each["Name"].removeprefix("/"), shown, reason))
     lines = [f"{'WHAT':<10} {'SIZE':>8}  NAME"]
     for kind, name, size, reason in rows:
@@ -228,7 +230,8 @@ def describe(new: Inventory, settings: Settings, free_bytes: int) -> str:
     minutes = total // BYTES_A_SECOND // 60 + 1
     lines += [
         f"settings: {settings.about}",
-        f"{size3(total)} in all: about {minutes} min at most; {size3(free_bytes)} are free"
+        f"{format_size(total)} in all: about {minutes} min at most; "
+        f"{format_size(free_bytes)} are free"
         + (", which may be too little" if total > free_bytes else ""),
     ]
     return "\n".join([*lines, "", ""])
@@ -239,7 +242,7 @@ def move_back(context: Context, flags: Flags) -> int:
     from sampan.takeover.moving_back import MovingBack, NothingMoved
 
     docker, ours = _clients(context, flags)
-    journal, bars = _journal(ours, flags.text("data-root")), Bars(context)
+    journal, bars = _journal(ours, flags.text("data-root")), CopyProgress(context)
     if journal.folder.is_dir():  # else nothing is written: this may be another engine's place
         journal.lock()
     stage = journal.data.stage
@@ -261,10 +264,10 @@ def move_back(context: Context, flags: Flags) -> int:
     if not journal.data.handed:
         moving.leave()
     moving.hand_over()
-    return _tell_end(bars, moving.arrive(), "Docker runs everything again.", "--back")
+    return _report_outcome(bars, moving.arrive(), "Docker runs everything again.", "--back")
 
 
-def _tell_end(bars: Bars, failed: int, success: str, flag: str) -> int:
+def _report_outcome(bars: CopyProgress, failed: int, success: str, flag: str) -> int:
     if failed:
         bars.say(f"{failed} failed, see above; `sampan setup {flag}` tries them again")
         return 1

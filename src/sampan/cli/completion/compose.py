@@ -7,10 +7,10 @@ that can't be read has no services.
 from __future__ import annotations
 
 from sampan.cli.commands.compose.main import ALIASES, GLOBAL_FLAGS, VERBS, load
-from sampan.cli.completion.kinds import value_kind
+from sampan.cli.completion.kinds import get_value_kind
 from sampan.cli.completion.words import (
     Completion,
-    Scan,
+    WordScan,
     complete_command,
     complete_kind,
     list_flags,
@@ -41,11 +41,12 @@ ARGUMENTS = {
 
 
 def complete_compose(context: Context, words: Sequence[str], current: str) -> Completion:
-    scan = Scan(GLOBAL_FLAGS, interspersed=False)
+    """Return the candidates for the word `current`, which follows `compose` and `words`."""
+    scan = WordScan(GLOBAL_FLAGS, interspersed=False)
     for word in words:
         scan.take(word)
     if scan.waiting is not None:
-        return complete_kind(context, value_kind("compose", scan.waiting.name))
+        return complete_kind(context, get_value_kind("compose", scan.waiting.name))
     if not scan.arguments:
         if current.startswith("-"):
             return list_flags(GLOBAL_FLAGS)

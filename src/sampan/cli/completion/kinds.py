@@ -1,7 +1,7 @@
-"""What a flag's value is: a kind for each, as `verbs.VERBS` has them for arguments.
+"""The kinds of flags' values, as `verbs.VERBS` has them for arguments.
 
-A kind is a name of `sources.SOURCES`, `files` or `folders`, or `image|container` for either; with
-`:` or `=` behind it something follows in the same word.
+A kind is a name in `sources.SOURCES`, `files`, `folders`, or alternatives such as
+`image|container`. A trailing `:` or `=` says that more follows in the same word.
 """
 
 from __future__ import annotations
@@ -76,6 +76,6 @@ VALUES_OF: dict[tuple[str, str], str] = {
 }
 
 
-def value_kind(row: str, flag: str) -> str:
-    """The kind of a flag's value; `row` is the verb in VERBS, "" for the program's own flags."""
+def get_value_kind(row: str, flag: str) -> str:
+    """Return the kind of a flag's value; `row` is the verb in VERBS, "" for global flags."""
     return VALUES_OF.get((row, flag), VALUES.get(flag, ""))

@@ -1,6 +1,6 @@
-"""What may stand at the end of a command line that isn't finished, by the verbs' own flag tables.
+"""Candidates for the last word of an unfinished command line, from the verbs' flag tables.
 
-The answer is what `sampan __complete WORDS..` prints for the shells:
+`sampan __complete WORDS..` prints them for the shells:
 
     <word>[TAB<description>]      one line for each candidate
     :none | :nospace | :files | :folders
@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from sampan.cli.completion.words import (
     Completion,
-    Scan,
+    WordScan,
     complete_command,
     complete_kind,
     complete_value,
@@ -30,34 +30,34 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flag
 
 
-def _verbs(group: str = "") -> Completion:
+def _complete_verbs(group: str = "") -> Completion:
     known = {**{words: VERBS[row][1] for words, row in list_spellings().items()}, **GROUPS}
     found = [(*words.rpartition(" "), text) for words, text in known.items() if words[0] != "_"]
     return Completion([(word, text) for before, _, word, text in found if before == group])
 
 
 def complete(context: Context, flags: Sequence[Flag], words: Sequence[str]) -> Completion:
-    """For the last of `words`; `flags` are the global ones."""
+    """Return the candidates for the last of `words`; `flags` are the global flags."""
     *finished, current = words
-    scan = Scan(flags, interspersed=False)
+    scan = WordScan(flags, interspersed=False)
     for word in finished:
         scan.take(word)
     if scan.waiting is not None:
         return complete_value(context, scan.waiting)
     verb = scan.arguments
     if not verb:
-        return list_flags(flags) if current.startswith("-") else _verbs()
+        return list_flags(flags) if current.startswith("-") else _complete_verbs()
     if " ".join(verb) in GROUPS and not current.startswith("-"):
-        return _verbs(" ".join(verb))
+        return _complete_verbs(" ".join(verb))
     for count in range(MOST_WORDS, 0, -1):
         spelling = " ".join(verb[:count])
         row = find_row(ALIASES.get(spelling, spelling)) if len(verb) >= count else ""
         if row:
-            return _in_verb(context, row, verb[count:], current)
+            return _complete_in_verb(context, row, verb[count:], current)
     return Completion()
 
 
-def _in_verb(context: Context, row: str, words: Sequence[str], current: str) -> Completion:
+def _complete_in_verb(context: Context, row: str, words: Sequence[str], current: str) -> Completion:
     if row == "compose":
         from sampan.cli.completion.compose import complete_compose
 
@@ -74,8 +74,8 @@ def _in_verb(context: Context, row: str, words: Sequence[str], current: str) -> 
     return complete_kind(context, kind.removeprefix("-"))
 
 
-def global_words(flags: Sequence[Flag], words: Sequence[str]) -> list[str]:
-    """The leading words that are global flags with their values; none if they aren't right."""
+def take_global_words(flags: Sequence[Flag], words: Sequence[str]) -> list[str]:
+    """Return the leading global flags with their values, or [] if they can't be parsed."""
     try:
         _, rest = parse(flags, words, interspersed=False)
     except FlagError:
@@ -84,7 +84,7 @@ def global_words(flags: Sequence[Flag], words: Sequence[str]) -> list[str]:
 
 
 def list_hub_flags(words: Sequence[str]) -> list[tuple[str, str]]:
-    """Those of `hub`, or of the command below it that `words` name, with what help says."""
+    """Return flags and help texts of `hub` or of its command in `words`; [] without a hub."""
     try:
         module = __import__("sampan.hub.commandline", fromlist=["list_flags"])
     except ModuleNotFoundError:  # the extra `hub` isn't installed

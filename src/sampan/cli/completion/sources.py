@@ -1,6 +1,6 @@
-"""Where candidates come from: the engine's objects by kind, and fixed lists.
+"""The sources of candidates: the engine's objects by kind, and fixed lists.
 
-An engine that can't be asked has no candidates: a shell must not be disturbed by errors.
+An engine that can't be reached yields no candidates, because errors would disturb the shell.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ STACK = "com.docker.stack.namespace"
 STOPPED = ("created", "exited", "dead")
 
 
-def _containers(context: Context, *, states: tuple[str, ...] = ()) -> Candidates:
+def _list_containers(context: Context, *, states: tuple[str, ...] = ()) -> Candidates:
     found = context.client.get("/containers/json", [("all", "1")])
     return [
         (row["Names"][0].lstrip("/"), f"{row['Image']}, {row['Status']}")
@@ -30,14 +30,14 @@ def _containers(context: Context, *, states: tuple[str, ...] = ()) -> Candidates
     ]
 
 
-def _contexts(context: Context) -> Candidates:
+def _list_contexts(context: Context) -> Candidates:
     from sampan.cli.contexts import list_contexts
 
     found = [(each.name, each.description) for each in list_contexts(context.directory)]
     return [("default", "The engine that DOCKER_HOST names"), *found]
 
 
-def _images(context: Context) -> Candidates:
+def _list_images(context: Context) -> Candidates:
     words: list[str] = []
     for row in context.client.get("/images/json"):
         for tag in row.get("RepoTags") or ():
@@ -45,57 +45,57 @@ def _images(context: Context) -> Candidates:
     return [(word, "image") for word in words]
 
 
-def _networks(context: Context) -> Candidates:
+def _list_networks(context: Context) -> Candidates:
     return [(row["Name"], row["Driver"]) for row in context.client.get("/networks")]
 
 
-def _volumes(context: Context) -> Candidates:
+def _list_volumes(context: Context) -> Candidates:
     rows = context.client.get("/volumes").get("Volumes") or ()
     return [(row["Name"], row["Driver"]) for row in rows]
 
 
-def _nodes(context: Context) -> Candidates:
+def _list_nodes(context: Context) -> Candidates:
     rows = context.client.get("/nodes")
     return [(row["Description"]["Hostname"], row["Spec"]["Role"]) for row in rows]
 
 
-def _services(context: Context) -> Candidates:
+def _list_services(context: Context) -> Candidates:
     rows = context.client.get("/services")
-    return [(row["Spec"]["Name"], _image_of(row["Spec"]["TaskTemplate"])) for row in rows]
+    return [(row["Spec"]["Name"], _get_image(row["Spec"]["TaskTemplate"])) for row in rows]
 
 
-def _tasks(context: Context) -> Candidates:
+def _list_tasks(context: Context) -> Candidates:
     rows = context.client.get("/tasks")
-    return [(row["ID"], f"{_image_of(row['Spec'])}, {row['Status']['State']}") for row in rows]
+    return [(row["ID"], f"{_get_image(row['Spec'])}, {row['Status']['State']}") for row in rows]
 
 
-def _image_of(template: dict[str, Any]) -> str:
+def _get_image(template: dict[str, Any]) -> str:
     return str(template.get("ContainerSpec", {}).get("Image", "")).partition("@")[0]
 
 
-def _stacks(context: Context) -> Candidates:
+def _list_stacks(context: Context) -> Candidates:
     found = (row["Spec"].get("Labels") or {} for row in context.client.get("/services"))
     return [(labels[STACK], "stack") for labels in found if STACK in labels]
 
 
-def _named(path: str) -> Callable[[Context], Candidates]:
+def _make_name_source(path: str) -> Callable[[Context], Candidates]:
     def found(context: Context) -> Candidates:
         return [(row["Spec"]["Name"], "") for row in context.client.get(path)]
 
     return found
 
 
-def _shells(_context: Context) -> Candidates:
+def _list_shells(_context: Context) -> Candidates:
     return [(shell, "") for shell in SHELLS]
 
 
-def _signals(_context: Context) -> Candidates:
+def _list_signals(_context: Context) -> Candidates:
     import signal
 
     return [(one.name, "") for one in signal.Signals]
 
 
-def _capabilities(_context: Context) -> Candidates:
+def _list_capabilities(_context: Context) -> Candidates:
     names = (
         "ALL AUDIT_CONTROL AUDIT_READ AUDIT_WRITE BLOCK_SUSPEND BPF CHECKPOINT_RESTORE CHOWN "
         "DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID IPC_LOCK IPC_OWNER KILL LEASE LINUX_IMMUTABLE "
@@ -107,27 +107,27 @@ def _capabilities(_context: Context) -> Candidates:
 
 
 SOURCES: dict[str, Callable[[Context], Candidates]] = {
-    "capability": _capabilities,
-    "config": _named("/configs"),
-    "container": _containers,
-    "context": _contexts,
-    "image": _images,
-    "network": _networks,
-    "node": _nodes,
-    "running": lambda context: _containers(context, states=("running", "paused")),
-    "secret": _named("/secrets"),
-    "service": _services,
-    "shell": _shells,
-    "signal": _signals,
-    "stack": _stacks,
-    "stopped": lambda context: _containers(context, states=STOPPED),
-    "task": _tasks,
-    "volume": _volumes,
+    "capability": _list_capabilities,
+    "config": _make_name_source("/configs"),
+    "container": _list_containers,
+    "context": _list_contexts,
+    "image": _list_images,
+    "network": _list_networks,
+    "node": _list_nodes,
+    "running": lambda context: _list_containers(context, states=("running", "paused")),
+    "secret": _make_name_source("/secrets"),
+    "service": _list_services,
+    "shell": _list_shells,
+    "signal": _list_signals,
+    "stack": _list_stacks,
+    "stopped": lambda context: _list_containers(context, states=STOPPED),
+    "task": _list_tasks,
+    "volume": _list_volumes,
 }
 
 
-def candidates(context: Context, kind: str) -> Iterator[tuple[str, str]]:
-    """Of all alternatives of `kind`; one with `:` or `=` behind it goes on in the same word."""
+def list_candidates(context: Context, kind: str) -> Iterator[tuple[str, str]]:
+    """Yield word and description for each alternative of `kind`, keeping a trailing `:` or `=`."""
     if kind.startswith("="):
         yield from ((word, "") for word in kind[1:].split("|"))
         return

@@ -4,8 +4,8 @@ own flag tables.
 
 from __future__ import annotations
 
-from sampan.cli.completion.kinds import value_kind
-from sampan.cli.completion.sources import candidates
+from sampan.cli.completion.kinds import get_value_kind
+from sampan.cli.completion.sources import list_candidates
 from sampan.cli.flags import HELP
 
 TYPE_CHECKING = False
@@ -26,7 +26,9 @@ class Completion:
         self.also = also
 
     def lines(self, current: str) -> list[str]:
-        """Only what begins with `current`, sorted."""
+        """Return the answer's lines: the sorted candidates that begin with `current`, then
+        `also`.
+        """
         fitting = sorted({(word, text) for word, text in self.found if word.startswith(current)})
         words = [f"{word}\t{text}".rstrip("\t") for word, text in fitting]
         return [*words, f":{self.also}"]
@@ -36,7 +38,7 @@ def complete_kind(context: Context, kind: str) -> Completion:
     also = next((name for name in ("files", "folders") if name in kind), "none")
     if also == "none" and (":" in kind or kind.endswith("=")):
         also = "nospace"
-    return Completion(candidates(context, kind), also)
+    return Completion(list_candidates(context, kind), also)
 
 
 def list_flags(flags: Sequence[Flag]) -> Completion:
@@ -45,11 +47,11 @@ def list_flags(flags: Sequence[Flag]) -> Completion:
 
 
 def complete_value(context: Context, flag: Flag, row: str = "") -> Completion:
-    return complete_kind(context, value_kind(row, flag.name))
+    return complete_kind(context, get_value_kind(row, flag.name))
 
 
-class Scan:
-    """Passes over the finished words: which arguments, and a flag that waits for its value."""
+class WordScan:
+    """A pass over the finished words: their arguments, and a flag that waits for its value."""
 
     def __init__(self, flags: Sequence[Flag], *, interspersed: bool) -> None:
         self._long = {flag.name: flag for flag in (*flags, HELP)}
@@ -60,7 +62,7 @@ class Scan:
         self.waiting: Flag | None = None
 
     def flag_of(self, word: str) -> Flag | None:
-        """The flag that `word` names, `--name` or the last of `-abc`."""
+        """Return the flag that `word` names: `--name`, or the last letter of `-abc`."""
         return self._long.get(word[2:]) if word[:2] == "--" else self._short.get(word[-1:])
 
     def take(self, word: str) -> None:
@@ -79,8 +81,8 @@ class Scan:
 def complete_command(
     context: Context, row: str, command: Command | Verb, words: Sequence[str], current: str
 ) -> Completion | int:
-    """For a flag or its value; the position among the arguments if it's one of those."""
-    scan = Scan(command.flags, interspersed=command.interspersed)
+    """Return candidates if `current` is a flag or its value, else its index as an argument."""
+    scan = WordScan(command.flags, interspersed=command.interspersed)
     for word in words:
         scan.take(word)
     if scan.waiting is not None:

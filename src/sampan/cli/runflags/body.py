@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from sampan.cli.runflags.checks import restart_policy
-from sampan.cli.runflags.devices import security_options, split_devices, storage_options
-from sampan.cli.runflags.health import healthcheck
-from sampan.cli.runflags.keyvalues import environment, labels
-from sampan.cli.runflags.mounts import split_volumes, tmpfs
-from sampan.cli.runflags.networks import Attachment, attachments, mac_address
-from sampan.cli.runflags.ports import published
+from sampan.cli.runflags.checks import parse_restart_policy
+from sampan.cli.runflags.devices import parse_storage_options, read_security_options, split_devices
+from sampan.cli.runflags.health import read_healthcheck
+from sampan.cli.runflags.keyvalues import read_environment, read_labels
+from sampan.cli.runflags.mounts import parse_tmpfs, split_volumes
+from sampan.cli.runflags.networks import RequestedNetwork, check_mac_address, list_networks
+from sampan.cli.runflags.ports import read_ports
 from sampan.errors import InvalidArgument
 
 TYPE_CHECKING = False
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 MAX_SWAPPINESS = 100
 
 
-def _check(flags: Flags) -> None:
+def _check_flags(flags: Flags) -> None:
     swappiness = flags.number("memory-swappiness")
     if not -1 <= swappiness <= MAX_SWAPPINESS:
         raise InvalidArgument(
@@ -38,24 +38,24 @@ def _check(flags: Flags) -> None:
             raise InvalidArgument(f"--{name}: invalid {word} mode")
     if flags.text("mac-address"):
         try:
-            mac_address(flags.text("mac-address").strip())
+            check_mac_address(flags.text("mac-address").strip())
         except ValueError as error:
             raise InvalidArgument(str(error)) from error
 
 
-def _log_config(flags: Flags) -> Document:
+def _make_log_config(flags: Flags) -> Document:
     driver, options = flags.text("log-driver"), flags.mapping("log-opt")
     if driver == "none" and options:
         raise InvalidArgument(f"invalid logging opts for driver {driver}")
     return {"Type": driver, "Config": options}
 
 
-def _or_none(items: list[str]) -> list[str] | None:
+def _none_if_empty(items: list[str]) -> list[str] | None:
     return items or None
 
 
-def _attached(flags: Flags) -> tuple[bool, bool, bool]:
-    """Which of stdin, stdout and stderr are attached; -i adds stdin to the default."""
+def _choose_streams(flags: Flags) -> tuple[bool, bool, bool]:
+    """Return whether stdin, stdout and stderr are attached; -i adds stdin to the default."""
     if flags.on("detach"):
         return False, False, False
     streams = flags.items("attach")
@@ -65,11 +65,11 @@ def _attached(flags: Flags) -> tuple[bool, bool, bool]:
     return stdin, "stdout" in streams, "stderr" in streams
 
 
-def _entrypoint(flags: Flags) -> list[str] | None:
+def _read_entrypoint(flags: Flags) -> list[str] | None:
     return [flags.text("entrypoint")] if flags.given("entrypoint") else None
 
 
-def _all_labels(flags: Flags) -> list[str]:
+def _list_labels(flags: Flags) -> list[str]:
     found = flags.items("label")
     if reaction := flags.text("health-on-failure"):
         from sampan.lib.labels import HEALTH_ON_FAILURE
@@ -78,9 +78,9 @@ def _all_labels(flags: Flags) -> list[str]:
     return found
 
 
-def _config(flags: Flags, image: str, command: list[str], env: list[str]) -> Document:
-    stdin, stdout, stderr = _attached(flags)
-    exposed, _ = published(flags.items("publish"), flags.items("expose"))
+def _make_config(flags: Flags, image: str, command: list[str], env: list[str]) -> Document:
+    stdin, stdout, stderr = _choose_streams(flags)
+    exposed, _ = read_ports(flags.items("publish"), flags.items("expose"))
     _, anonymous = split_volumes(flags.items("volume"))
     config: Document = {
         "Hostname": flags.text("hostname"),
@@ -97,20 +97,20 @@ def _config(flags: Flags, image: str, command: list[str], env: list[str]) -> Doc
         "Tty": flags.on("tty"),
         "OpenStdin": open_stdin,
         "StdinOnce": open_stdin and stdin,
-        "Env": _or_none(env),
+        "Env": _none_if_empty(env),
         "Cmd": command or None,
     }
-    if check := healthcheck(flags):
+    if check := read_healthcheck(flags):
         config["Healthcheck"] = check
     config |= {
         "Image": image,
         "Volumes": anonymous,
         "WorkingDir": flags.text("workdir"),
-        "Entrypoint": _entrypoint(flags),
+        "Entrypoint": _read_entrypoint(flags),
     }
     config |= {
         "OnBuild": None,
-        "Labels": labels(flags.items("label-file"), _all_labels(flags)),
+        "Labels": read_labels(flags.items("label-file"), _list_labels(flags)),
     }
     if flags.text("stop-signal"):
         config["StopSignal"] = flags.text("stop-signal")
@@ -119,48 +119,48 @@ def _config(flags: Flags, image: str, command: list[str], env: list[str]) -> Doc
     return config
 
 
-def capability(name: str) -> str:
-    """NET_ADMIN and cap_net_admin are CAP_NET_ADMIN; ALL stays."""
+def normalise_capability(name: str) -> str:
+    """Turn NET_ADMIN or cap_net_admin into CAP_NET_ADMIN; ALL stays."""
     upper = name.strip().upper()
     return upper if upper == "ALL" or upper.startswith("CAP_") else f"CAP_{upper}"
 
 
-def _capabilities(names: list[str]) -> list[str] | None:
-    return sorted({capability(name) for name in names}) or None
+def _normalise_capabilities(names: list[str]) -> list[str] | None:
+    return sorted({normalise_capability(name) for name in names}) or None
 
 
-def _host_config(flags: Flags, networks: list[Attachment]) -> Document:
-    _, bindings = published(flags.items("publish"), flags.items("expose"))
+def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Document:
+    _, bindings = read_ports(flags.items("publish"), flags.items("expose"))
     binds, _ = split_volumes(flags.items("volume"))
-    security, unmasked = security_options(flags.items("security-opt"))
+    security, unmasked = read_security_options(flags.items("security-opt"))
     host: Document = {
-        "Binds": _or_none(binds),
+        "Binds": _none_if_empty(binds),
         "ContainerIDFile": flags.text("cidfile"),
-        "LogConfig": _log_config(flags),
+        "LogConfig": _make_log_config(flags),
         "NetworkMode": networks[0].name,
         "PortBindings": bindings,
-        "RestartPolicy": restart_policy(flags.text("restart")),
+        "RestartPolicy": parse_restart_policy(flags.text("restart")),
         "AutoRemove": flags.on("rm"),
         "VolumeDriver": flags.text("volume-driver"),
-        "VolumesFrom": _or_none(flags.items("volumes-from")),
+        "VolumesFrom": _none_if_empty(flags.items("volumes-from")),
         "ConsoleSize": [0, 0],
-        "CapAdd": _capabilities(flags.items("cap-add")),
-        "CapDrop": _capabilities(flags.items("cap-drop")),
+        "CapAdd": _normalise_capabilities(flags.items("cap-add")),
+        "CapDrop": _normalise_capabilities(flags.items("cap-drop")),
         "CgroupnsMode": flags.text("cgroupns"),
         "Dns": flags.items("dns"),
         "DnsOptions": flags.items("dns-option"),
         "DnsSearch": flags.items("dns-search"),
-        "ExtraHosts": _or_none(flags.items("add-host")),
-        "GroupAdd": _or_none(flags.items("group-add")),
+        "ExtraHosts": _none_if_empty(flags.items("add-host")),
+        "GroupAdd": _none_if_empty(flags.items("group-add")),
         "IpcMode": flags.text("ipc"),
         "Cgroup": "",
-        "Links": _or_none(flags.items("link")),
+        "Links": _none_if_empty(flags.items("link")),
         "OomScoreAdj": flags.number("oom-score-adj"),
         "PidMode": flags.text("pid"),
         "Privileged": flags.on("privileged"),
         "PublishAllPorts": flags.on("publish-all"),
         "ReadonlyRootfs": flags.on("read-only"),
-        "SecurityOpt": _or_none(security),
+        "SecurityOpt": _none_if_empty(security),
     }
     _add_optional(host, flags)
     host |= {
@@ -173,7 +173,7 @@ def _host_config(flags: Flags, networks: list[Attachment]) -> Document:
     if flags.text("runtime"):
         host["Runtime"] = flags.text("runtime")
     host["Isolation"] = flags.text("isolation")
-    host |= _resources(flags)
+    host |= _make_resources(flags)
     if mounts := flags.objects("mount"):
         host["Mounts"] = mounts
     host |= {"MaskedPaths": [] if unmasked else None, "ReadonlyPaths": [] if unmasked else None}
@@ -184,14 +184,14 @@ def _host_config(flags: Flags, networks: list[Attachment]) -> Document:
 
 def _add_optional(host: Document, flags: Flags) -> None:
     if options := flags.items("storage-opt"):
-        host["StorageOpt"] = storage_options(options)
+        host["StorageOpt"] = parse_storage_options(options)
     if specs := flags.items("tmpfs"):
-        host["Tmpfs"] = tmpfs(specs)
+        host["Tmpfs"] = parse_tmpfs(specs)
     if annotations := flags.mapping("annotation"):
         host["Annotations"] = annotations
 
 
-def _resources(flags: Flags) -> Document:
+def _make_resources(flags: Flags) -> Document:
     mappings, requests = split_devices(flags.items("device"))
     device_requests = [*flags.objects("gpus"), *requests]
     resources: Document = {
@@ -212,7 +212,7 @@ def _resources(flags: Flags) -> Document:
         "CpusetCpus": flags.text("cpuset-cpus"),
         "CpusetMems": flags.text("cpuset-mems"),
         "Devices": mappings,
-        "DeviceCgroupRules": _or_none(flags.items("device-cgroup-rule")),
+        "DeviceCgroupRules": _none_if_empty(flags.items("device-cgroup-rule")),
         "DeviceRequests": device_requests or None,
         "MemoryReservation": flags.number("memory-reservation"),
         "MemorySwap": flags.number("memory-swap"),
@@ -228,19 +228,20 @@ def _resources(flags: Flags) -> Document:
     return resources
 
 
-def create_body(flags: Flags, words: list[str], proxies: dict[str, str]) -> Document:
-    """The document for image and command `words`; `proxies` fill unset variables.
+def make_body(flags: Flags, words: list[str], proxies: dict[str, str]) -> Document:
+    """Return the create request for the image and command in `words`.
 
-    Raises InvalidArgument for values that don't go together.
+    `proxies` fill variables that aren't set. Raises InvalidArgument for values that contradict each
+    other.
     """
-    _check(flags)
+    _check_flags(flags)
     image, *command = words
-    env = environment(flags.items("env-file"), flags.items("env"))
+    env = read_environment(flags.items("env-file"), flags.items("env"))
     named = {item.partition("=")[0] for item in env}
     env += [f"{name}={value}" for name, value in sorted(proxies.items()) if name not in named]
-    networks = attachments(flags)
-    body = _config(flags, image, command, env)
-    host = _host_config(flags, networks)
+    networks = list_networks(flags)
+    body = _make_config(flags, image, command, env)
+    host = _make_host_config(flags, networks)
     if flags.on("rm") and flags.text("restart").partition(":")[0] not in {"", "no"}:
         raise InvalidArgument("conflicting options: cannot specify both --restart and --rm")
     body["HostConfig"] = host

@@ -1,6 +1,6 @@
-"""Readers of single flag values: what they refuse is refused before anything is sent.
+"""Parsers of single flag values, which refuse bad ones before anything is sent.
 
-Each takes the word as given and returns the value to keep; ValueError's text is Docker's.
+Each takes the word as given and returns the value to keep. The texts of their errors are Docker's.
 """
 
 from __future__ import annotations
@@ -44,14 +44,14 @@ IPC_SYSCTLS = frozenset(
 STREAMS = frozenset({"stdin", "stdout", "stderr"})
 
 
-def attach_stream(text: str) -> str:
+def parse_attach_stream(text: str) -> str:
     if text.lower() not in STREAMS:
         raise ValueError("valid streams are STDIN, STDOUT and STDERR")
     return text.lower()
 
 
-def env(text: str) -> str:
-    """NAME=value as it is; a bare NAME takes our own value when there is one."""
+def parse_env(text: str) -> str:
+    """Return NAME=value unchanged; give a bare NAME our own value if we have one."""
     name, equals, _ = text.partition("=")
     if not name:
         raise ValueError(f"invalid environment variable: {text}")
@@ -60,7 +60,7 @@ def env(text: str) -> str:
     return f"{name}={os.environ[name]}"
 
 
-def label(text: str) -> str:
+def parse_label(text: str) -> str:
     name = text.partition("=")[0].lstrip()
     if not name:
         raise ValueError(f"invalid label '{text}': empty name")
@@ -69,7 +69,7 @@ def label(text: str) -> str:
     return text
 
 
-def link(text: str) -> str:
+def parse_link(text: str) -> str:
     name, _, alias = text.partition(":")
     if not text:
         raise ValueError("empty string specified for links")
@@ -78,8 +78,8 @@ def link(text: str) -> str:
     return f"{name}:{alias}" if alias else name
 
 
-def extra_host(text: str) -> str:
-    """name:address or name=address; sent with a colon."""
+def parse_extra_host(text: str) -> str:
+    """Check name:address or name=address, and return it with a colon."""
     separator = "=" if "=" in text and ":" not in text.partition("=")[0] else ":"
     name, found, address = text.partition(separator)
     if not found or not name:
@@ -102,13 +102,13 @@ def is_address(text: str) -> bool:
     return True
 
 
-def dns_server(text: str) -> str:
+def parse_dns_server(text: str) -> str:
     if not is_address(text.strip()):
         raise ValueError(f"IP address is not correctly formatted: {text}")
     return text.strip()
 
 
-def ulimit(text: str) -> dict[str, object]:
+def parse_ulimit(text: str) -> dict[str, object]:
     name, equals, limits = text.partition("=")
     if not equals:
         raise ValueError(f"invalid ulimit argument: {text}")
@@ -117,8 +117,8 @@ def ulimit(text: str) -> dict[str, object]:
     if limits.count(":") > 1:
         raise ValueError(f"too many limit value arguments - {limits}, can only have up to two")
     soft_text, colon, hard_text = limits.partition(":")
-    soft = _limit(soft_text)
-    hard = _limit(hard_text) if colon else soft
+    soft = _parse_limit(soft_text)
+    hard = _parse_limit(hard_text) if colon else soft
     if hard != -1 and (soft > hard or soft == -1):
         raise ValueError(
             f"ulimit soft limit must be less than or equal to hard limit: {soft} > {hard}"
@@ -126,14 +126,14 @@ def ulimit(text: str) -> dict[str, object]:
     return {"Name": name, "Hard": hard, "Soft": soft}
 
 
-def _limit(text: str) -> int:
+def _parse_limit(text: str) -> int:
     digits = text.removeprefix("-")
     if not digits.isdecimal():
         raise ValueError(f'strconv.ParseInt: parsing "{text}": invalid syntax')
     return int(text)
 
 
-def weight_device(text: str) -> dict[str, object]:
+def parse_weight_device(text: str) -> dict[str, object]:
     path, weight = _split_device(text)
     if not weight.isdecimal() or (int(weight) and not 10 <= int(weight) <= 1000):
         raise ValueError(f"invalid weight for device: {text}")
@@ -149,7 +149,7 @@ def _split_device(text: str) -> tuple[str, str]:
     return path, value
 
 
-def byte_rate(text: str) -> dict[str, object]:
+def parse_byte_rate(text: str) -> dict[str, object]:
     from sampan.lib.units import parse_size_bytes
 
     path, rate = _split_device(text)
@@ -164,7 +164,7 @@ def byte_rate(text: str) -> dict[str, object]:
     return {"Path": path, "Rate": value}
 
 
-def operation_rate(text: str) -> dict[str, object]:
+def parse_operation_rate(text: str) -> dict[str, object]:
     path, rate = _split_device(text)
     if not rate.isdecimal():
         raise ValueError(
@@ -174,8 +174,8 @@ def operation_rate(text: str) -> dict[str, object]:
     return {"Path": path, "Rate": int(rate)}
 
 
-def sysctl(text: str) -> str:
-    """Only settings that belong to the container's own namespaces."""
+def parse_sysctl(text: str) -> str:
+    """Accept only a sysctl that belongs to the container's own namespaces."""
     name, equals, _ = text.partition("=")
     known = name in IPC_SYSCTLS or name.startswith(("net.", "fs.mqueue."))
     if not equals or not known:
@@ -183,8 +183,8 @@ def sysctl(text: str) -> str:
     return text
 
 
-def device_rule(text: str) -> str:
-    """A line of the devices cgroup: "c 1:3 rwm"."""
+def parse_device_rule(text: str) -> str:
+    """Accept only a line of the devices cgroup, such as "c 1:3 rwm"."""
     words = text.split()
     numbers = words[1].split(":") if len(words) == 3 else []
     fits = (
@@ -198,7 +198,7 @@ def device_rule(text: str) -> str:
     return text
 
 
-def health_reaction(text: str) -> str:
+def parse_health_reaction(text: str) -> str:
     from sampan.lib.labels import HEALTH_REACTIONS
 
     if text not in HEALTH_REACTIONS:
@@ -206,7 +206,7 @@ def health_reaction(text: str) -> str:
     return text
 
 
-def restart_policy(text: str) -> dict[str, object]:
+def parse_restart_policy(text: str) -> dict[str, object]:
     name, colon, count = text.partition(":")
     if colon and not name:
         raise InvalidArgument("invalid restart policy format: no policy provided before colon")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sampan.cli.archive import reason
-from sampan.cli.runflags.mounts import fields_of
+from sampan.cli.runflags.mounts import split_fields
 from sampan.errors import InvalidArgument
 
 _PERMISSIONS = frozenset("rwm")
@@ -14,7 +14,7 @@ def _is_mode(text: str) -> bool:
 
 
 def parse_device(text: str) -> dict[str, str]:
-    """host[:inside][:rwm]"""
+    """Parse `HOST[:INSIDE][:rwm]` into a device mapping. Raises InvalidArgument."""
     parts = text.split(":")
     if len(parts) > 3 or not parts[0]:
         raise InvalidArgument(f"bad format for path: {text}")
@@ -36,13 +36,15 @@ def parse_device(text: str) -> dict[str, str]:
 
 
 def is_cdi(text: str) -> bool:
-    """vendor.com/class=name: a device of the Container Device Interface."""
+    """Return whether the text is vendor.com/class=name, a device of the Container Device
+    Interface.
+    """
     kind, equals, _ = text.partition("=")
     return bool(equals) and "/" in kind and not text.startswith("/")
 
 
 def split_devices(specs: list[str]) -> tuple[list[dict[str, str]], list[dict[str, object]]]:
-    """Device mappings, and requests for devices of the Container Device Interface."""
+    """Split `--device` values into mappings and requests for the Container Device Interface."""
     mappings = [parse_device(spec) for spec in specs if not is_cdi(spec)]
     names = [spec for spec in specs if is_cdi(spec)]
     requests: list[dict[str, object]] = []
@@ -60,7 +62,7 @@ def split_devices(specs: list[str]) -> tuple[list[dict[str, str]], list[dict[str
 
 
 def parse_gpus(text: str) -> dict[str, object]:
-    """all, a count, or driver=..,count=..,device=..,capabilities=..,options=.."""
+    """Parse `all`, a count, or `driver=..,count=..,device=..,capabilities=..,options=..`."""
     request: dict[str, object] = {
         "Driver": "",
         "Count": 0,
@@ -69,7 +71,7 @@ def parse_gpus(text: str) -> dict[str, object]:
         "Options": {},
     }
     counted = False
-    for field in fields_of(text):
+    for field in split_fields(text):
         key, equals, value = field.partition("=")
         if not equals:
             key, value = "count", field
@@ -96,10 +98,10 @@ def parse_gpus(text: str) -> dict[str, object]:
     return request
 
 
-def security_options(options: list[str]) -> tuple[list[str], bool]:
-    """The options to send, and whether the system paths stay unmasked.
+def read_security_options(options: list[str]) -> tuple[list[str], bool]:
+    """Return the options to send, and whether the system paths stay unmasked.
 
-    A seccomp profile is read here: its JSON travels with the request.
+    A seccomp profile is read from its file here, and its JSON goes with the request.
     """
     found: list[str] = []
     unmasked = False
@@ -112,13 +114,13 @@ def security_options(options: list[str]) -> tuple[list[str], bool]:
         if option == "systempaths=unconfined":
             unmasked = True
         elif key == "seccomp" and value not in {"unconfined", "builtin"}:
-            found.append(f"seccomp={_profile(value)}")
+            found.append(f"seccomp={_read_profile(value)}")
         else:
             found.append(option)
     return found, unmasked
 
 
-def _profile(path: str) -> str:
+def _read_profile(path: str) -> str:
     from sampan.lib.jsontext import NotJson, decode, encode
 
     try:
@@ -132,7 +134,7 @@ def _profile(path: str) -> str:
         raise InvalidArgument(f"compacting json for seccomp profile ({path}) failed") from error
 
 
-def storage_options(options: list[str]) -> dict[str, str]:
+def parse_storage_options(options: list[str]) -> dict[str, str]:
     if any("=" not in option for option in options):
         raise InvalidArgument("invalid storage option")
     return {key: value for key, _, value in (option.partition("=") for option in options)}

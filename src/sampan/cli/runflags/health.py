@@ -17,8 +17,8 @@ NUMBERS = {
 }
 
 
-def healthcheck(flags: Flags) -> dict[str, object] | None:
-    """None when no flag asks for anything. Durations are nanoseconds."""
+def read_healthcheck(flags: Flags) -> dict[str, object] | None:
+    """Return the health check of the flags, with durations in nanoseconds, or None."""
     command = flags.text("health-cmd")
     numbers = {name: flags.number(name) for name in NUMBERS}
     asked = bool(command) or any(numbers.values())

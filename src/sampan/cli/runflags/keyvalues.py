@@ -12,9 +12,9 @@ _BLANK = " \t"
 
 
 def read_lines(path: str) -> list[str]:
-    """NAME=value lines; comments and empty lines are skipped.
+    """Return a file's NAME=value lines, without comments and empty lines.
 
-    A bare NAME takes our own value, and is dropped when we have none. Raises InvalidArgument.
+    A bare NAME takes our own value, and is dropped if we have none. Raises InvalidArgument.
     """
     try:
         with open(path, "rb") as file:
@@ -42,15 +42,15 @@ def read_lines(path: str) -> list[str]:
     return found
 
 
-def environment(files: list[str], given: list[str]) -> list[str]:
-    """Files first, so that flags win."""
+def read_environment(files: list[str], given: list[str]) -> list[str]:
+    """Return the files' variables followed by the given ones, which therefore win."""
     found: list[str] = []
     for path in files:
         found += read_lines(path)
     return found + given
 
 
-def labels(files: list[str], given: list[str]) -> dict[str, str]:
+def read_labels(files: list[str], given: list[str]) -> dict[str, str]:
     lines: list[str] = []
     for path in files:
         lines += read_lines(path)

@@ -46,8 +46,8 @@ _RECURSION = {
 }
 
 
-def fields_of(text: str) -> list[str]:
-    """The comma-separated fields; a field in double quotes may hold commas."""
+def split_fields(text: str) -> list[str]:
+    """Split at commas; a field in double quotes may hold commas."""
     if '"' not in text:
         return text.split(",")
     import csv
@@ -55,7 +55,7 @@ def fields_of(text: str) -> list[str]:
     return next(csv.reader([text]))
 
 
-def truth(text: str, word: str) -> bool:
+def parse_bool(text: str, word: str) -> bool:
     if text in {"1", "true", "TRUE", "True", "t", "T"}:
         return True
     if text in {"0", "false", "FALSE", "False", "f", "F"}:
@@ -80,20 +80,20 @@ class _Mount:
         if key == "type":
             self.kind = value.lower()
         elif key in {"readonly", "ro"}:
-            self.read_only = truth(value, key) if equals else True
+            self.read_only = parse_bool(value, key) if equals else True
         elif key in _KEYS:
             relative = _KEYS[key] == "Source" and value.startswith(".")
             self.plain[_KEYS[key]] = absolute(value) if relative else value
         elif key in _OPTIONS:
-            self._option(key, value if equals else "true")
+            self._set_option(key, value if equals else "true")
         else:
             raise ValueError(f"unexpected key '{key}' in '{field}'")
 
-    def _option(self, key: str, value: str) -> None:
+    def _set_option(self, key: str, value: str) -> None:
         family, name = _OPTIONS[key]
         held = self.options.setdefault(family, {})
         if key in _FLAGS:
-            held[name] = truth(value, key)
+            held[name] = parse_bool(value, key)
         elif key == "bind-recursive":
             if value not in _RECURSION:
                 raise ValueError(f"invalid value for bind-recursive: {value}")
@@ -107,9 +107,9 @@ class _Mount:
             option, _, text = value.partition("=")
             held.setdefault("DriverConfig", {}).setdefault("Options", {})[option] = text
         elif key == "tmpfs-size":
-            held[name] = _size(value)
+            held[name] = _parse_size(value)
         elif key == "tmpfs-mode":
-            held[name] = _mode(value)
+            held[name] = _parse_mode(value)
         else:
             held[name] = value
 
@@ -131,7 +131,7 @@ class _Mount:
         return mount
 
 
-def _size(text: str) -> int:
+def _parse_size(text: str) -> int:
     from sampan.lib.units import parse_size_bytes
 
     try:
@@ -140,7 +140,7 @@ def _size(text: str) -> int:
         raise ValueError(f"invalid value for tmpfs-size: {text}") from error
 
 
-def _mode(text: str) -> int:
+def _parse_mode(text: str) -> int:
     try:
         return int(text, 8)
     except ValueError as error:
@@ -148,15 +148,15 @@ def _mode(text: str) -> int:
 
 
 def parse_mount(text: str) -> dict[str, object]:
-    """The API's Mount for one --mount. Raises ValueError with Docker's text."""
+    """Parse one `--mount` into the API's Mount. Raises ValueError with Docker's text."""
     mount = _Mount()
-    for field in fields_of(text):
+    for field in split_fields(text):
         mount.take(field)
     return mount.result()
 
 
 def split_volumes(specs: list[str]) -> tuple[list[str], dict[str, object]]:
-    """Binds (host path or volume name first) and anonymous volumes of the -v flags."""
+    """Split `-v` values into binds (of a host path or named volume) and anonymous volumes."""
     binds: list[str] = []
     anonymous: dict[str, object] = {}
     for spec in specs:
@@ -172,5 +172,5 @@ def split_volumes(specs: list[str]) -> tuple[list[str], dict[str, object]]:
     return binds, anonymous
 
 
-def tmpfs(specs: list[str]) -> dict[str, str]:
+def parse_tmpfs(specs: list[str]) -> dict[str, str]:
     return {path: options for path, _, options in (spec.partition(":") for spec in specs)}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sampan.cli.runflags.mounts import fields_of
+from sampan.cli.runflags.mounts import split_fields
 from sampan.errors import InvalidArgument
 
 TYPE_CHECKING = False
@@ -12,8 +12,8 @@ if TYPE_CHECKING:
 _RESERVED = frozenset({"default", "bridge", "host", "none"})
 
 
-class Attachment:
-    """One network a container joins, as asked."""
+class RequestedNetwork:
+    """A network that a container shall join, with the settings of its endpoint."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -31,7 +31,7 @@ class Attachment:
 
     @property
     def has_endpoint(self) -> bool:
-        """Whether settings for the endpoint are sent: predefined networks have none to choose."""
+        """Return whether endpoint settings are sent; predefined networks have none to choose."""
         asked = self.ipv4, self.ipv6, self.mac, self.link_local, self.driver_opts, self.priority
         return self.implied or self.user_defined or any(asked)
 
@@ -61,22 +61,22 @@ class Attachment:
         }
 
 
-def parse_network(text: str) -> Attachment:
-    """A network's name, or name=..,alias=..,ip=.. (the value of one --network)."""
+def parse_network(text: str) -> RequestedNetwork:
+    """Parse one `--network`: a name, or `name=..,alias=..,ip=..`."""
     if "=" not in text:
-        return Attachment(text)
-    attachment = Attachment("")
-    for field in fields_of(text):
+        return RequestedNetwork(text)
+    attachment = RequestedNetwork("")
+    for field in split_fields(text):
         name, equals, value = field.partition("=")
         if not equals:
             raise ValueError(f"invalid field {field}")
-        _take(attachment, name.strip().lower(), value.strip(), field)
+        _set_field(attachment, name.strip().lower(), value.strip(), field)
     if not attachment.name:
         raise ValueError("network name/id is not specified")
     return attachment
 
 
-def _take(attachment: Attachment, key: str, value: str, field: str) -> None:
+def _set_field(attachment: RequestedNetwork, key: str, value: str, field: str) -> None:
     if key == "name":
         attachment.name = value
     elif key == "alias":
@@ -86,7 +86,7 @@ def _take(attachment: Attachment, key: str, value: str, field: str) -> None:
     elif key == "ip6":
         attachment.ipv6 = value
     elif key == "mac-address":
-        attachment.mac = mac_address(value)
+        attachment.mac = check_mac_address(value)
     elif key == "link-local-ip":
         attachment.link_local.append(value)
     elif key == "driver-opt":
@@ -100,7 +100,7 @@ def _take(attachment: Attachment, key: str, value: str, field: str) -> None:
         raise ValueError(f"invalid field key {key} in {field}")
 
 
-def mac_address(text: str) -> str:
+def check_mac_address(text: str) -> str:
     parts = text.split("-" if "-" in text else ":")
     digits = set("0123456789abcdefABCDEF")
     if len(parts) != 6 or not all(len(part) == 2 and set(part) <= digits for part in parts):
@@ -108,11 +108,11 @@ def mac_address(text: str) -> str:
     return text
 
 
-def attachments(flags: Flags) -> list[Attachment]:
-    """All networks; the flags without a network of their own belong to the first."""
-    found = [item for item in flags.objects("network") if isinstance(item, Attachment)]
+def list_networks(flags: Flags) -> list[RequestedNetwork]:
+    """Return the networks to join; `--ip`, `--network-alias` and the like apply to the first."""
+    found = [item for item in flags.objects("network") if isinstance(item, RequestedNetwork)]
     if not found:
-        found = [Attachment("default")]
+        found = [RequestedNetwork("default")]
         found[0].implied = True
     modes = {attachment.user_defined for attachment in found}
     if len(modes) > 1:
@@ -133,7 +133,7 @@ def attachments(flags: Flags) -> list[Attachment]:
     return found
 
 
-def _apply_to_first(first: Attachment, flags: Flags) -> None:
+def _apply_to_first(first: RequestedNetwork, flags: Flags) -> None:
     if first.aliases and flags.items("network-alias"):
         raise InvalidArgument(
             "conflicting options: cannot specify both --network-alias and per-network alias"

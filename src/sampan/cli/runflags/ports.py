@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sampan.cli.runflags.mounts import fields_of
+from sampan.cli.runflags.mounts import split_fields
 from sampan.errors import InvalidArgument
 from sampan.lib.portspec import parse_published as parse
 from sampan.lib.portspec import read_range
@@ -13,19 +13,19 @@ if TYPE_CHECKING:
 
 
 def parse_published(spec: str) -> list[tuple[str, dict[str, str]]]:
-    """(container port, binding) pairs. Raises InvalidArgument with Docker's text."""
+    """Parse one `-p` into pairs of container port and binding. Raises InvalidArgument."""
     if "=" in spec:
-        spec = _from_long(spec)
+        spec = _to_short_form(spec)
     return [
         (f"{port.target}/{port.protocol}", {"HostIp": port.address, "HostPort": port.host})
         for port in parse(spec)
     ]
 
 
-def _from_long(spec: str) -> str:
-    """published=8080,target=80,protocol=tcp in the short form."""
+def _to_short_form(spec: str) -> str:
+    """Convert `published=8080,target=80,protocol=tcp` to `8080:80/tcp`."""
     values = {"protocol": "tcp", "published": "", "target": ""}
-    for field in fields_of(spec):
+    for field in split_fields(spec):
         key, equals, value = field.partition("=")
         if not equals or key not in {*values, "mode"}:
             raise InvalidArgument(f"invalid field {field}")
@@ -34,8 +34,8 @@ def _from_long(spec: str) -> str:
     return f"{published}{values['target']}/{values['protocol']}"
 
 
-def expose(spec: str) -> list[str]:
-    """The container ports of one --expose."""
+def parse_expose(spec: str) -> list[str]:
+    """Return the container ports of one `--expose`."""
     if ":" in spec:
         raise InvalidArgument(f"invalid port format for --expose: {spec}")
     number, slash, protocol = spec.partition("/")
@@ -49,8 +49,8 @@ def expose(spec: str) -> list[str]:
     return [f"{port}/{protocol}" for port in range(first, last + 1)]
 
 
-def published(specs: list[str], exposed: list[str]) -> tuple[dict[str, object], Bindings]:
-    """ExposedPorts and PortBindings of all -p and --expose flags."""
+def read_ports(specs: list[str], exposed: list[str]) -> tuple[dict[str, object], Bindings]:
+    """Return ExposedPorts and PortBindings for all `-p` and `--expose` flags."""
     ports: dict[str, object] = {}
     bindings: Bindings = {}
     for spec in specs:
@@ -58,5 +58,5 @@ def published(specs: list[str], exposed: list[str]) -> tuple[dict[str, object], 
             ports[port] = {}
             bindings.setdefault(port, []).append(binding)
     for spec in exposed:
-        ports.update({port: {} for port in expose(spec)})
+        ports.update({port: {} for port in parse_expose(spec)})
     return dict(sorted(ports.items())), dict(sorted(bindings.items()))

@@ -9,9 +9,11 @@ from sampan.cli.runflags.mounts import parse_mount
 from sampan.cli.runflags.networks import parse_network
 
 _PROCESS = (
-    Flag("attach", "a", "list", "Attach to STDIN, STDOUT or STDERR", check=checks.attach_stream),
+    Flag(
+        "attach", "a", "list", "Attach to STDIN, STDOUT or STDERR", check=checks.parse_attach_stream
+    ),
     Flag("entrypoint", "", "string", "Overwrite the default ENTRYPOINT of the image"),
-    Flag("env", "e", "list", "Set environment variables", check=checks.env),
+    Flag("env", "e", "list", "Set environment variables", check=checks.parse_env),
     Flag("env-file", "", "list", "Read in a file of environment variables"),
     Flag("group-add", "", "list", "Add additional groups to join"),
     Flag("init", "", "bool", "Run an init that forwards signals and reaps processes"),
@@ -27,7 +29,7 @@ _CONTAINER = (
     Flag("annotation", "", "map", "Add an annotation to the container"),
     Flag("cidfile", "", "string", "Write the container ID to the file"),
     Flag("disable-content-trust", "", "bool", "Skip image verification", default=True),
-    Flag("label", "l", "list", "Set meta data on a container", check=checks.label),
+    Flag("label", "l", "list", "Set meta data on a container", check=checks.parse_label),
     Flag("label-file", "", "list", "Read in a line delimited file of labels"),
     Flag("log-driver", "", "string", "Logging driver for the container"),
     Flag("log-opt", "", "list", "Log driver options"),
@@ -47,9 +49,13 @@ _CONTAINER = (
 )
 _NETWORK = (
     Flag(
-        "add-host", "", "list", "Add a custom host-to-IP mapping (host:ip)", check=checks.extra_host
+        "add-host",
+        "",
+        "list",
+        "Add a custom host-to-IP mapping (host:ip)",
+        check=checks.parse_extra_host,
     ),
-    Flag("dns", "", "list", "Set custom DNS servers", check=checks.dns_server),
+    Flag("dns", "", "list", "Set custom DNS servers", check=checks.parse_dns_server),
     Flag("dns-opt", "", "list", "Old spelling", hidden=True, stands_for="dns-option"),
     Flag("dns-option", "", "list", "Set DNS options"),
     Flag("dns-search", "", "list", "Set custom DNS search domains"),
@@ -58,7 +64,7 @@ _NETWORK = (
     Flag("hostname", "h", "string", "Container host name"),
     Flag("ip", "", "string", "IPv4 address (e.g., 172.30.100.104)"),
     Flag("ip6", "", "string", "IPv6 address (e.g., 2001:db8::33)"),
-    Flag("link", "", "list", "Add link to another container", check=checks.link),
+    Flag("link", "", "list", "Add link to another container", check=checks.parse_link),
     Flag("link-local-ip", "", "list", "Container IPv4/IPv6 link-local addresses"),
     Flag("mac-address", "", "string", "Container MAC address (e.g., 92:d0:c6:0a:29:33)"),
     Flag("net", "", "network", "", hidden=True, check=parse_network, stands_for="network"),
@@ -87,7 +93,7 @@ _SECURITY = (
         "",
         "list",
         "Add a rule to the cgroup allowed devices list",
-        check=checks.device_rule,
+        check=checks.parse_device_rule,
     ),
     Flag(
         "gpus",
@@ -101,14 +107,18 @@ _SECURITY = (
     Flag("pid", "", "string", "PID namespace to use"),
     Flag("privileged", "", "bool", "Give extended privileges to this container"),
     Flag("security-opt", "", "list", "Security options"),
-    Flag("sysctl", "", "map", "Sysctl options", check=checks.sysctl),
+    Flag("sysctl", "", "map", "Sysctl options", check=checks.parse_sysctl),
     Flag("userns", "", "string", "User namespace to use"),
     Flag("uts", "", "string", "UTS namespace to use"),
 )
 _LIMITS = (
     Flag("blkio-weight", "", "uint16", "Block IO weight, 10 to 1000, or 0 to disable"),
     Flag(
-        "blkio-weight-device", "", "list", "Block IO weight of a device", check=checks.weight_device
+        "blkio-weight-device",
+        "",
+        "list",
+        "Block IO weight of a device",
+        check=checks.parse_weight_device,
     ),
     Flag("cpu-count", "", "int", "CPU count (Windows only)", hidden=True),
     Flag("cpu-percent", "", "int", "CPU percent (Windows only)", hidden=True),
@@ -125,28 +135,28 @@ _LIMITS = (
         "",
         "list",
         "Limit read rate (bytes per second) from a device",
-        check=checks.byte_rate,
+        check=checks.parse_byte_rate,
     ),
     Flag(
         "device-read-iops",
         "",
         "list",
         "Limit read rate (IO per second) from a device",
-        check=checks.operation_rate,
+        check=checks.parse_operation_rate,
     ),
     Flag(
         "device-write-bps",
         "",
         "list",
         "Limit write rate (bytes per second) to a device",
-        check=checks.byte_rate,
+        check=checks.parse_byte_rate,
     ),
     Flag(
         "device-write-iops",
         "",
         "list",
         "Limit write rate (IO per second) to a device",
-        check=checks.operation_rate,
+        check=checks.parse_operation_rate,
     ),
     Flag("io-maxbandwidth", "", "bytes", "IO bandwidth limit (Windows only)", hidden=True),
     Flag("io-maxiops", "", "uint", "IO operations limit (Windows only)", hidden=True),
@@ -159,7 +169,7 @@ _LIMITS = (
     Flag("oom-score-adj", "", "int", "Tune host's OOM preferences (-1000 to 1000)"),
     Flag("pids-limit", "", "int", "Tune container pids limit (set -1 for unlimited)"),
     Flag("shm-size", "", "bytes", "Size of /dev/shm"),
-    Flag("ulimit", "", "ulimit", "Ulimit options", check=checks.ulimit),
+    Flag("ulimit", "", "ulimit", "Ulimit options", check=checks.parse_ulimit),
 )
 _HEALTH = (
     Flag("health-cmd", "", "string", "Command to run to check health"),
@@ -169,7 +179,7 @@ _HEALTH = (
         "",
         "string",
         'What to do when the container turns unhealthy: "none", "kill", "restart", "stop"',
-        check=checks.health_reaction,
+        check=checks.parse_health_reaction,
     ),
     Flag("health-retries", "", "int", "Consecutive failures needed to report unhealthy"),
     Flag("health-start-interval", "", "duration", "Time between checks while starting"),

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
-from sampan.cli.runflags.keyvalues import environment
-from sampan.cli.serviceflags.references import file_references
+from sampan.cli.runflags.keyvalues import read_environment
+from sampan.cli.serviceflags.references import resolve_files
 from sampan.cli.serviceflags.shared import (
-    capabilities,
-    note_ports,
-    part,
+    ensure_member,
+    label_ports,
+    merge_capabilities,
     set_mode_numbers,
     set_shared,
 )
@@ -30,50 +30,50 @@ _MODES = {
 }
 
 
-def service_spec(client: Client, flags: Flags, words: list[str]) -> Document:
-    """Raises Exit."""
+def make_service_spec(client: Client, flags: Flags, words: list[str]) -> Document:
+    """Return the spec for `service create`'s flags, image and command. Raises Exit."""
     spec: Document = {
         "Name": flags.text("name"),
         "Labels": flags.mapping("label"),
         "TaskTemplate": {
-            "ContainerSpec": _container(flags, words),
+            "ContainerSpec": _make_container(flags, words),
             "Resources": {"Limits": {}, "Reservations": {}},
             "Placement": {},
             "ForceUpdate": 0,
         },
-        "Mode": _mode(flags),
+        "Mode": _make_mode(flags),
         "EndpointSpec": {"Mode": "vip"},
     }
     set_shared(spec, flags)
     task = spec["TaskTemplate"]
     container = task["ContainerSpec"]
     for kind, key in (("secret", "Secrets"), ("config", "Configs")):
-        if references := file_references(client, kind, _objects(flags, kind)):
+        if references := resolve_files(client, kind, _list_objects(flags, kind)):
             container[key] = references
     if resources := flags.objects("generic-resource"):
-        part(task, "Resources", "Reservations")["GenericResources"] = resources
+        ensure_member(task, "Resources", "Reservations")["GenericResources"] = resources
     if constraints := flags.items("constraint"):
-        part(task, "Placement")["Constraints"] = constraints
+        ensure_member(task, "Placement")["Constraints"] = constraints
     if preferences := flags.objects("placement-pref"):
-        part(task, "Placement")["Preferences"] = preferences
+        ensure_member(task, "Placement")["Preferences"] = preferences
     if networks := flags.objects("network"):
         task["Networks"] = networks
-    if ports := _ports(flags, "publish"):
-        note_ports(spec, ports, [])
+    if ports := _list_ports(flags, "publish"):
+        label_ports(spec, ports, [])
         spec["EndpointSpec"]["Ports"] = ports
-    _as_job(spec)
+    _apply_job_rules(spec)
     return spec
 
 
-def _objects(flags: Flags, name: str) -> list[Document]:
+def _list_objects(flags: Flags, name: str) -> list[Document]:
     return [each for each in flags.objects(name) if isinstance(each, dict)]
 
 
-def _ports(flags: Flags, name: str) -> list[Document]:
+def _list_ports(flags: Flags, name: str) -> list[Document]:
     return [port for ports in flags.objects(name) if isinstance(ports, list) for port in ports]
 
 
-def _mode(flags: Flags) -> Document:
+def _make_mode(flags: Flags) -> Document:
     word = flags.text("mode") or ("replicated-job" if flags.text("schedule") else "replicated")
     if word not in _MODES:
         raise Exit(
@@ -94,21 +94,21 @@ def _mode(flags: Flags) -> Document:
     return mode
 
 
-def _as_job(spec: Document) -> None:
-    """Jobs have no updates, and restart on failure unless told otherwise."""
+def _apply_job_rules(spec: Document) -> None:
+    """Refuse update settings in a job's spec, and let it restart on failure by default."""
     mode = spec["Mode"]
     if "ReplicatedJob" not in mode and "GlobalJob" not in mode:
         return
     if spec.pop("UpdateConfig", None) or spec.pop("RollbackConfig", None):
         raise Exit(1, "update and rollback configuration is not supported for jobs")
-    policy = part(spec["TaskTemplate"], "RestartPolicy")
+    policy = ensure_member(spec["TaskTemplate"], "RestartPolicy")
     condition = policy.setdefault("Condition", "on-failure")
     if condition == "any":
         raise Exit(1, "invalid restart condition (any) for mode replicated-job or global-job")
 
 
-def _container(flags: Flags, words: list[str]) -> Document:
-    added, dropped = capabilities(flags.items("cap-add"), flags.items("cap-drop"), {})
+def _make_container(flags: Flags, words: list[str]) -> Document:
+    added, dropped = merge_capabilities(flags.items("cap-add"), flags.items("cap-drop"), {})
     dns = {
         "Nameservers": flags.items("dns"),
         "Search": flags.items("dns-search"),
@@ -118,7 +118,7 @@ def _container(flags: Flags, words: list[str]) -> Document:
         "Image": words[0],
         "Args": words[1:],
         "Labels": flags.mapping("container-label"),
-        "Env": environment(flags.items("env-file"), flags.items("env")),
+        "Env": read_environment(flags.items("env-file"), flags.items("env")),
         "Groups": flags.items("group"),
         "Mounts": flags.objects("mount"),
         "Hosts": flags.items("host"),

@@ -1,14 +1,14 @@
-"""Names to what the engine wants: secrets and configs to ids, images to digests.
+"""References of a service, resolved for the engine: secrets and configs to ids, images to digests.
 
-The client pins an image's digest, so that all nodes run the same; when the registry can't be asked
-the service is made without, with a warning, as Docker's client does it.
+The client pins an image's digest, so that all nodes run the same one. If the registry can't be
+reached, the service is made without it, with a warning, as by Docker's client.
 """
 
 from __future__ import annotations
 
 from sampan.cli.command import Exit
-from sampan.cli.credentials import auth_header
-from sampan.cli.references import familiar, join, split
+from sampan.cli.credentials import make_auth_header
+from sampan.cli.references import join_reference, shorten_name, split_reference
 from sampan.client.api import encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
@@ -24,8 +24,10 @@ if TYPE_CHECKING:
     Document = dict[str, Any]
 
 
-def file_references(client: Client, kind: str, wanted: list[Document]) -> list[Document]:
-    """`kind` is secret or config. Raises Exit for one that isn't there, or a target twice."""
+def resolve_files(client: Client, kind: str, wanted: list[Document]) -> list[Document]:
+    """Return references to secrets or configs with their ids. Raises Exit for a missing one, or a
+    target used twice.
+    """
     if not wanted:
         return []
     targets = [each["target"] for each in wanted]
@@ -53,22 +55,22 @@ def file_references(client: Client, kind: str, wanted: list[Document]) -> list[D
 
 
 def pin_image(context: Context, spec: Document) -> str:
-    """Puts the digest to the image's name, and the platforms that it is for. Raises Exit.
+    """Write the image's digest and platforms into `spec`. Raises BadReference.
 
-    What it gives back is for standard error once the service is made.
+    Returns "", or a warning to print once the service is made if the registry can't be reached.
     """
     container = spec["TaskTemplate"]["ContainerSpec"]
     image = container["Image"]
-    name, label = split(image)
+    name, label = split_reference(image)
     if ":" in label:
         return ""
-    reference = join(familiar(name), label or "latest")
+    reference = join_reference(shorten_name(name), label or "latest")
     container["Image"] = reference
     try:
         answer = context.client.call(
             "GET",
             f"/distribution/{quote(reference, '/:@')}/json",
-            headers={"X-Registry-Auth": auth_header(context, name)},
+            headers={"X-Registry-Auth": make_auth_header(context, name)},
         )
     except EngineError:
         return (
@@ -90,9 +92,9 @@ def pin_image(context: Context, spec: Document) -> str:
     return ""
 
 
-def auth_headers(context: Context, spec: Document, *, send: bool) -> dict[str, str]:
-    """For --with-registry-auth."""
+def make_auth_headers(context: Context, spec: Document, *, send: bool) -> dict[str, str]:
+    """Return the header with the login for the spec's image if `send`, else none."""
     if not send:
         return {}
     image = spec["TaskTemplate"]["ContainerSpec"]["Image"].partition("@")[0]
-    return {"X-Registry-Auth": auth_header(context, split(image)[0])}
+    return {"X-Registry-Auth": make_auth_header(context, split_reference(image)[0])}

@@ -1,4 +1,4 @@
-"""What both verbs do with the flags that they share: set members of a service's document.
+"""The flags that `service create` and `service update` share, written into a service's spec.
 
 A document is the API's ServiceSpec as plain dicts. Only flags that were given change it, so that
 `service update` leaves everything else as it is.
@@ -9,8 +9,8 @@ from __future__ import annotations
 import shlex
 
 from sampan.cli.command import Exit
-from sampan.cli.runflags.body import capability
-from sampan.cli.runflags.health import healthcheck
+from sampan.cli.runflags.body import normalise_capability
+from sampan.cli.runflags.health import read_healthcheck
 from sampan.cli.serviceflags.values import KEEP_SOURCE, NOTE, PROXY_PROTOCOL
 
 TYPE_CHECKING = False
@@ -77,8 +77,8 @@ _LIMITS = {"limit-cpu": "NanoCPUs", "limit-memory": "MemoryBytes", "limit-pids":
 _RESERVATIONS = {"reserve-cpu": "NanoCPUs", "reserve-memory": "MemoryBytes"}
 
 
-def part(document: Document, *names: str) -> Document:
-    """A member of a member, made where there is none."""
+def ensure_member(document: Document, *names: str) -> Document:
+    """Return the nested member at the path `names`, creating empty objects on the way."""
     for name in names:
         if document.get(name) is None:
             document[name] = {}
@@ -86,54 +86,54 @@ def part(document: Document, *names: str) -> Document:
     return document
 
 
-def _set(document: Document, flags: Flags, table: dict[str, str]) -> None:
+def _copy_given(document: Document, flags: Flags, table: dict[str, str]) -> None:
     for name, key in table.items():
         if flags.given(name):
             document[key] = flags.value(name)
 
 
-def _any(flags: Flags, table: dict[str, str]) -> bool:
+def _is_any_given(flags: Flags, table: dict[str, str]) -> bool:
     return any(flags.given(name) for name in table)
 
 
 def set_shared(spec: Document, flags: Flags) -> None:
-    """Raises Exit for flags that contradict each other."""
-    container = part(spec, "TaskTemplate", "ContainerSpec")
-    _set(container, flags, _CONTAINER)
+    """Write the shared flags into `spec`. Raises Exit for flags that contradict each other."""
+    container = ensure_member(spec, "TaskTemplate", "ContainerSpec")
+    _copy_given(container, flags, _CONTAINER)
     if flags.given("entrypoint"):
         container["Command"] = shlex.split(flags.text("entrypoint")) or None
     if flags.given("credential-spec"):
-        part(container, "Privileges")["CredentialSpec"] = flags.value("credential-spec")
+        ensure_member(container, "Privileges")["CredentialSpec"] = flags.value("credential-spec")
     _set_health(container, flags)
     task = spec["TaskTemplate"]
-    if _any(flags, _SWAP):
-        _set(part(task, "Resources"), flags, _SWAP)
-    if _any(flags, _LIMITS):
-        _set(part(task, "Resources", "Limits"), flags, _LIMITS)
-    if _any(flags, _RESERVATIONS):
-        _set(part(task, "Resources", "Reservations"), flags, _RESERVATIONS)
-    if _any(flags, _RESTART):
-        _set(part(task, "RestartPolicy"), flags, _RESTART)
+    if _is_any_given(flags, _SWAP):
+        _copy_given(ensure_member(task, "Resources"), flags, _SWAP)
+    if _is_any_given(flags, _LIMITS):
+        _copy_given(ensure_member(task, "Resources", "Limits"), flags, _LIMITS)
+    if _is_any_given(flags, _RESERVATIONS):
+        _copy_given(ensure_member(task, "Resources", "Reservations"), flags, _RESERVATIONS)
+    if _is_any_given(flags, _RESTART):
+        _copy_given(ensure_member(task, "RestartPolicy"), flags, _RESTART)
     if flags.given("replicas-max-per-node"):
-        part(task, "Placement")["MaxReplicas"] = flags.number("replicas-max-per-node")
+        ensure_member(task, "Placement")["MaxReplicas"] = flags.number("replicas-max-per-node")
     if flags.given("log-driver") or flags.given("log-opt"):
         task["LogDriver"] = {"Name": flags.text("log-driver"), "Options": flags.mapping("log-opt")}
     for word, key in (("update", "UpdateConfig"), ("rollback", "RollbackConfig")):
         table = {f"{word}-{name}": member for name, member in _POLICY.items()}
-        if _any(flags, table):
+        if _is_any_given(flags, table):
             spec[key] = {**POLICY, **(spec.get(key) or {})}
-            _set(spec[key], flags, table)
+            _copy_given(spec[key], flags, table)
             spec[key]["MaxFailureRatio"] = float(spec[key]["MaxFailureRatio"])
     _set_labels(spec, flags)
     if flags.given("endpoint-mode"):
-        part(spec, "EndpointSpec")["Mode"] = flags.text("endpoint-mode")
+        ensure_member(spec, "EndpointSpec")["Mode"] = flags.text("endpoint-mode")
 
 
 def _set_labels(spec: Document, flags: Flags) -> None:
-    """What Docker's services don't have is kept as labels; an empty text takes it away."""
+    """Write Sampan's own flags into `spec` as labels; an empty value removes the label."""
     for name, label in LABELS.items():
         if flags.given(name):
-            labels = part(spec, "Labels")
+            labels = ensure_member(spec, "Labels")
             labels.pop(label, None)
             if text := flags.text(name):
                 labels[label] = text
@@ -144,17 +144,19 @@ def _set_labels(spec: Document, flags: Flags) -> None:
                 del labels[other]
 
 
-def note_ports(spec: Document, added: list[Document], gone: list[Document]) -> None:
-    """`source=keep` and the like of ports that are added become labels, which list target ports."""
+def label_ports(spec: Document, added: list[Document], gone: list[Document]) -> None:
+    """Move `source=keep` and `proxy-protocol` of added ports into labels that list target ports."""
     notes = [port.pop(NOTE, "") for port in added]
     for label in _PORT_LABELS:
         noted = [port for port, note in zip(added, notes, strict=True) if note == label]
-        _list_ports(spec, label, noted, [*gone, *added])
+        _update_port_label(spec, label, noted, [*gone, *added])
 
 
-def _list_ports(
+def _update_port_label(
     spec: Document, label: str, noted: list[Document], changing: list[Document]
 ) -> None:
+    """Take the `changing` ports out of a label's list, then add the `noted` ones."""
+
     def name(port: Document) -> str:
         return f"{port['TargetPort']}/{port.get('Protocol') or 'tcp'}"
 
@@ -163,14 +165,14 @@ def _list_ports(
     changed = set(map(name, changing))
     wanted = {word for word in kept if word not in changed} | set(map(name, noted))
     if wanted != set(kept):
-        labels = part(spec, "Labels")
+        labels = ensure_member(spec, "Labels")
         labels.pop(label, None)
         if wanted:
             labels[label] = ",".join(sorted(wanted))
 
 
 def _set_health(container: Document, flags: Flags) -> None:
-    check = healthcheck(flags)
+    check = read_healthcheck(flags)
     if check is None:
         return
     held = container.get("Healthcheck") or {}
@@ -179,23 +181,23 @@ def _set_health(container: Document, flags: Flags) -> None:
     container["Healthcheck"] = check
 
 
-def capabilities(
+def merge_capabilities(
     added: list[str], dropped: list[str], held: Document
 ) -> tuple[list[str], list[str]]:
-    """Adding takes a drop back and the other way round; the same in both wins as an addition."""
+    """Return the added and dropped capabilities after this change of `held`; adding wins."""
     add = {*(held.get("CapabilityAdd") or ())}
     drop = {*(held.get("CapabilityDrop") or ())}
-    for name in map(capability, dropped):
+    for name in map(normalise_capability, dropped):
         drop.add(name)
         add.discard(name)
-    for name in map(capability, added):
+    for name in map(normalise_capability, added):
         add.add(name)
         drop.discard(name)
     return sorted(add), sorted(drop)
 
 
 def set_mode_numbers(mode: Document, flags: Flags) -> None:
-    """--replicas and --max-concurrent. Raises Exit where the mode has none."""
+    """Write `--replicas` and `--max-concurrent` into the mode. Raises Exit if it has none."""
     if flags.given("replicas"):
         if mode.get("Replicated") is not None:
             mode["Replicated"]["Replicas"] = flags.number("replicas")

@@ -8,12 +8,12 @@ from __future__ import annotations
 import shlex
 
 from sampan.cli.command import Exit
-from sampan.cli.runflags.keyvalues import environment
-from sampan.cli.serviceflags.references import file_references
+from sampan.cli.runflags.keyvalues import read_environment
+from sampan.cli.serviceflags.references import resolve_files
 from sampan.cli.serviceflags.shared import (
-    capabilities,
-    note_ports,
-    part,
+    ensure_member,
+    label_ports,
+    merge_capabilities,
     set_mode_numbers,
     set_shared,
 )
@@ -33,8 +33,8 @@ _LISTS = {"group": "Groups", "device": "Devices", "host": "Hosts"}
 _DNS = {"dns": "Nameservers", "dns-search": "Search", "dns-option": "Options"}
 
 
-def change(client: Client, spec: Document, flags: Flags) -> None:
-    """Raises Exit."""
+def change_spec(client: Client, spec: Document, flags: Flags) -> None:
+    """Apply the flags of `service update` to a service's spec, in place. Raises Exit."""
     set_shared(spec, flags)
     task = spec["TaskTemplate"]
     container = task["ContainerSpec"]
@@ -69,19 +69,19 @@ def _change_container(container: Document, flags: Flags) -> None:
     for stem, key in _LISTS.items():
         _change_list(container, key, flags, stem)
     if any(flags.given(f"{stem}-{act}") for stem in _DNS for act in ("add", "rm")):
-        settings = part(container, "DNSConfig")
+        settings = ensure_member(container, "DNSConfig")
         for stem, key in _DNS.items():
             _change_list(settings, key, flags, stem)
     if flags.given("env-add") or flags.given("env-rm"):
-        _keyed(
+        _change_by_name(
             container,
             "Env",
             lambda pair: str(pair).partition("=")[0],
             flags.items("env-rm"),
-            list(environment([], flags.items("env-add"))),
+            list(read_environment([], flags.items("env-add"))),
         )
     if flags.given("mount-add") or flags.given("mount-rm"):
-        _keyed(
+        _change_by_name(
             container,
             "Mounts",
             lambda mount: str(mount.get("Target")),
@@ -89,7 +89,7 @@ def _change_container(container: Document, flags: Flags) -> None:
             flags.objects("mount-add"),
         )
     if flags.given("ulimit-add") or flags.given("ulimit-rm"):
-        _keyed(
+        _change_by_name(
             container,
             "Ulimits",
             lambda limit: str(limit.get("Name")),
@@ -97,7 +97,9 @@ def _change_container(container: Document, flags: Flags) -> None:
             flags.objects("ulimit-add"),
         )
     if flags.given("cap-add") or flags.given("cap-drop"):
-        added, dropped = capabilities(flags.items("cap-add"), flags.items("cap-drop"), container)
+        added, dropped = merge_capabilities(
+            flags.items("cap-add"), flags.items("cap-drop"), container
+        )
         container["CapabilityAdd"], container["CapabilityDrop"] = added, dropped
 
 
@@ -109,14 +111,14 @@ def _change_list(owner: Document, key: str, flags: Flags, stem: str) -> None:
         owner[key] = sorted(held)
 
 
-def _keyed(
+def _change_by_name(
     owner: Document,
     key: str,
     name_of: Callable[[Any], str],
     removed: list[str],
     added: list[Any],
 ) -> None:
-    """A list in which each name may be once; what is added replaces in its place."""
+    """Remove and add items of the list `owner[key]`; an added item replaces its namesake."""
     items = {name_of(each): each for each in owner.get(key) or ()}
     for name in removed:
         items.pop(name, None)
@@ -131,21 +133,21 @@ def _change_files(client: Client, container: Document, flags: Flags) -> None:
             continue
         name = f"{kind.capitalize()}Name"
         held = [each for each in container.get(key) or () if each.get(name) not in removed]
-        new = file_references(client, kind, [each for each in added if isinstance(each, dict)])
+        new = resolve_files(client, kind, [each for each in added if isinstance(each, dict)])
         replaced = {each[name] for each in new}
         container[key] = [each for each in held if each.get(name) not in replaced] + new
 
 
 def _change_task(client: Client, task: Document, flags: Flags) -> None:
     if flags.given("constraint-add") or flags.given("constraint-rm"):
-        _change_list(part(task, "Placement"), "Constraints", flags, "constraint")
+        _change_list(ensure_member(task, "Placement"), "Constraints", flags, "constraint")
     if flags.given("placement-pref-add") or flags.given("placement-pref-rm"):
-        placement, removed = part(task, "Placement"), flags.objects("placement-pref-rm")
+        placement, removed = ensure_member(task, "Placement"), flags.objects("placement-pref-rm")
         held = [each for each in placement.get("Preferences") or () if each not in removed]
         placement["Preferences"] = held + flags.objects("placement-pref-add")
     if flags.given("generic-resource-add") or flags.given("generic-resource-rm"):
-        _keyed(
-            part(task, "Resources", "Reservations"),
+        _change_by_name(
+            ensure_member(task, "Resources", "Reservations"),
             "GenericResources",
             lambda each: str((each.get("DiscreteResourceSpec") or {}).get("Kind")),
             flags.items("generic-resource-rm"),
@@ -156,7 +158,7 @@ def _change_task(client: Client, task: Document, flags: Flags) -> None:
 
 
 def _change_networks(client: Client, task: Document, flags: Flags) -> None:
-    """The service has ids, flags have names."""
+    """Remove and add the task's networks, looking up the ids of the flags' names."""
     from sampan.client.exchange import quote
 
     def identify(name: str) -> str:
@@ -175,14 +177,14 @@ def _change_networks(client: Client, task: Document, flags: Flags) -> None:
 
 
 def _change_ports(spec: Document, flags: Flags) -> None:
-    removed = [_target(text) for text in flags.items("publish-rm")]
+    removed = [_parse_target_port(text) for text in flags.items("publish-rm")]
     added: list[Document] = []
     for ports in flags.objects("publish-add"):
         assert isinstance(ports, list)
         added += ports
     if not removed and not added:
         return
-    endpoint = part(spec, "EndpointSpec")
+    endpoint = ensure_member(spec, "EndpointSpec")
 
     def is_removed(port: Document) -> bool:
         return any(
@@ -191,14 +193,14 @@ def _change_ports(spec: Document, flags: Flags) -> None:
         )
 
     present = endpoint.get("Ports") or ()
-    note_ports(spec, added, [port for port in present if is_removed(port)])
+    label_ports(spec, added, [port for port in present if is_removed(port)])
     held = [port for port in present if not is_removed(port)]
     identity = ("Protocol", "PublishedPort", "PublishMode", "TargetPort")
     new = {tuple(port.get(key) for key in identity): port for port in [*held, *added]}
     endpoint["Ports"] = sorted(new.values(), key=lambda port: port.get("PublishedPort", 0))
 
 
-def _target(text: str) -> tuple[int, str]:
+def _parse_target_port(text: str) -> tuple[int, str]:
     number, _, protocol = text.partition("/")
     if not number.isdecimal():
         raise Exit(1, f"invalid target port to remove: {text}")

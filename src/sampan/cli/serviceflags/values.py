@@ -6,7 +6,7 @@ message. `-p` takes the short form (with ranges) and the long one.
 
 from __future__ import annotations
 
-from sampan.cli.runflags.mounts import fields_of
+from sampan.cli.runflags.mounts import split_fields
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -22,9 +22,9 @@ _FORM = "invalid field '{}' must be a key=value pair"
 _PROTOCOLS = frozenset({"tcp", "udp", "sctp"})
 
 
-def _pairs(text: str) -> list[tuple[str, str]]:
+def _parse_pairs(text: str) -> list[tuple[str, str]]:
     pairs = []
-    for field in fields_of(text):
+    for field in split_fields(text):
         key, equals, value = field.partition("=")
         if not equals:
             raise ValueError(_FORM.format(field))
@@ -32,10 +32,10 @@ def _pairs(text: str) -> list[tuple[str, str]]:
     return pairs
 
 
-def ports(text: str) -> list[Document]:
-    """One flag may mean a range of ports."""
+def parse_ports(text: str) -> list[Document]:
+    """Parse one `--publish` into ports; a range gives several."""
     if "=" in text:
-        return [_long_port(text)]
+        return [_parse_long_port(text)]
     from sampan.cli.runflags.ports import parse_published
     from sampan.errors import InvalidArgument
 
@@ -62,9 +62,9 @@ def ports(text: str) -> list[Document]:
     return found
 
 
-def _long_port(text: str) -> Document:
+def _parse_long_port(text: str) -> Document:
     port: Document = {"Protocol": "tcp", "PublishMode": "ingress"}
-    for key, value in _pairs(text):
+    for key, value in _parse_pairs(text):
         if key == "protocol":
             if value not in _PROTOCOLS:
                 raise ValueError(f"invalid protocol value '{value}' for --publish")
@@ -98,6 +98,7 @@ def _long_port(text: str) -> Document:
 
 
 def _check_note(port: Document) -> None:
+    """Raise ValueError if `source=keep` or `proxy-protocol` doesn't fit mode and protocol."""
     through, protocol = port["PublishMode"] == "ingress", port["Protocol"]
     if port.get(NOTE) == KEEP_SOURCE and (not through or protocol == "sctp"):
         raise ValueError("source=keep is for mode=ingress, tcp and udp: mode=host keeps it anyway")
@@ -107,7 +108,7 @@ def _check_note(port: Document) -> None:
         )
 
 
-def network(text: str) -> Document:
+def parse_service_network(text: str) -> Document:
     from sampan.cli.runflags.networks import parse_network
 
     found = parse_network(text)
@@ -119,13 +120,13 @@ def network(text: str) -> Document:
     return document
 
 
-def file_reference(text: str) -> Document:
-    """A secret or config: its name, or source=..,target=..,uid=..,gid=..,mode=0400."""
+def parse_file_reference(text: str) -> Document:
+    """Parse a secret's or config's name, or `source=..,target=..,uid=..,gid=..,mode=0400`."""
     found: Document = {"source": "", "target": "", "uid": "0", "gid": "0", "mode": FILE_MODE}
     if "=" not in text and "," not in text:
         found["source"] = found["target"] = text
         return found
-    for key, value in _pairs(text):
+    for key, value in _parse_pairs(text):
         name = {"src": "source", "dst": "target"}.get(key, key)
         if name == "mode":
             try:
@@ -142,16 +143,16 @@ def file_reference(text: str) -> Document:
     return found
 
 
-def preference(text: str) -> Document:
-    """spread=node.labels.x"""
-    for key, value in _pairs(text):
+def parse_preference(text: str) -> Document:
+    """Parse a placement preference such as `spread=node.labels.x`."""
+    for key, value in _parse_pairs(text):
         if key != "spread":
             raise ValueError(f"unsupported placement preference {key} (only spread is supported)")
         return {"Spread": {"SpreadDescriptor": value}}
     raise ValueError("a placement preference is needed")
 
 
-def generic_resource(text: str) -> Document:
+def parse_generic_resource(text: str) -> Document:
     kind, equals, value = text.partition("=")
     if not equals or not kind:
         raise ValueError(
@@ -166,15 +167,15 @@ def generic_resource(text: str) -> Document:
     return {"DiscreteResourceSpec": {"Kind": kind, "Value": int(value)}}
 
 
-def host(text: str) -> str:
-    """NAME:ADDRESS in the order of hosts files: the address first."""
-    from sampan.cli.runflags.checks import extra_host
+def parse_host(text: str) -> str:
+    """Convert NAME:ADDRESS to "ADDRESS NAME", as hosts files have it."""
+    from sampan.cli.runflags.checks import parse_extra_host
 
-    name, _, address = extra_host(text).partition(":")
+    name, _, address = parse_extra_host(text).partition(":")
     return f"{address} {name}"
 
 
-def credential_spec(text: str) -> Document:
+def parse_credential_spec(text: str) -> Document:
     kinds = {"config": "Config", "file": "File", "registry": "Registry"}
     kind, separator, value = text.partition("://")
     if not separator or kind not in kinds:

@@ -1,1 +1,1 @@
-"""Carrying a plan out, and everything else that is done to containers that exist."""
+"""The execution of plans, and the other operations on existing containers."""

@@ -1,9 +1,9 @@
-"""New containers brought up at one request, with an engine that can (ours).
+"""New containers created and started in one request, `POST /sampan/containers`.
 
-Step by step takes two requests a container, and nothing is started before everything is made. The
-engine can do better when it's told all at once: see server/routers/together.py. It's for plans that
-only make and start containers which need nothing of us in between; all others, and all engines
-that don't know the request or refuse it as a whole, go step by step.
+Going step by step takes two requests for each container, and starts nothing before everything is
+created. The one request serves plans that only create and start containers which need nothing from
+the client in between. All other plans, and engines that lack or refuse the request, go step by
+step.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -11,28 +11,28 @@ from collections.abc import Iterable, Mapping, Sequence
 from sampan.client.errors import EngineError
 from sampan.compose.api import Json
 from sampan.compose.apply.conditions import is_waited_for
-from sampan.compose.apply.containers import Containers
-from sampan.compose.apply.progress import Progress, Reporter, container_subject
-from sampan.compose.model.model import Project, Service
-from sampan.compose.plan.actions import Action, Kind, Plan, Subject
-from sampan.compose.plan.ordering import references
+from sampan.compose.apply.containers import ProjectContainers
+from sampan.compose.apply.progress import Progress, StepReporter, name_container
+from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject
+from sampan.compose.plan.ordering import list_references
 from sampan.lib.records import Record
 
 
 class Pair(Record, frozen=True):
     """A container's creation and start; `after` are names of others that start before."""
 
-    create: Action
-    start: Action
+    create: PlanAction
+    start: PlanAction
     after: frozenset[str]
 
 
-def find_pairs(project: Project, plan: Plan) -> Sequence[Pair]:
-    """All containers of the plan, dependencies first; none if one of them has to go its own way."""
+def find_pairs(project: Project, plan: ProjectPlan) -> Sequence[Pair]:
+    """Return the plan's containers, dependencies first; none unless all can go in one request."""
     ours = [one for one in plan.actions if one.subject is Subject.CONTAINER]
-    ours = [one for one in ours if one.kind is not Kind.KEEP]
-    creations = {one.name: one for one in ours if one.kind is Kind.CREATE}
-    starts = {one.id: one for one in ours if one.kind is Kind.START}
+    ours = [one for one in ours if one.kind is not ActionKind.KEEP]
+    creations = {one.name: one for one in ours if one.kind is ActionKind.CREATE}
+    starts = {one.id: one for one in ours if one.kind is ActionKind.START}
     if len(creations) + len(starts) != len(ours) or not starts:
         return ()
     if creations.keys() != {one.name for one in starts.values()}:
@@ -49,10 +49,12 @@ def find_pairs(project: Project, plan: Plan) -> Sequence[Pair]:
     ]
 
 
-def _needs_nothing(project: Project, service: Service) -> bool:
-    """Neither another container's id, nor a condition, a hook, or a file before the start."""
+def _needs_nothing(project: Project, service: ComposeService) -> bool:
+    """Return whether a service starts without another's id, a condition, a hook or a copied
+    file.
+    """
     return not (
-        references(service)
+        list_references(service)
         or service.post_start
         or any(is_waited_for(how) for how in service.depends_on.values())
         or any(_is_injected(project.secrets, one.source) for one in service.secrets)
@@ -66,15 +68,15 @@ def _is_injected(files: Mapping[str, object], name: str) -> bool:
 
 
 def follow(
-    news: Iterable[Json], pairs: Sequence[Pair], progress: Progress, containers: Containers
+    news: Iterable[Json], pairs: Sequence[Pair], progress: Progress, containers: ProjectContainers
 ) -> list[str]:
-    """Until all is done; the engine's warnings. Raises the first failure, once the rest has ended.
+    """Report the engine's results as single steps would, and return its warnings.
 
-    Reports what going step by step would report.
+    Raises the first failure once the rest has ended.
     """
     waiting = {pair.create.name: pair for pair in pairs}
     services = {pair.create.name: pair.create.key for pair in pairs}
-    reporters = {name: Reporter(progress, container_subject(name)) for name in services}
+    reporters = {name: StepReporter(progress, name_container(name)) for name in services}
     for reporter in reporters.values():
         reporter.working("Creating")
     warnings: list[str] = []

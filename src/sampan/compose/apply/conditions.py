@@ -1,13 +1,13 @@
-"""Waiting for what `depends_on` and `--wait` ask of containers.
+"""Waits for the conditions that `depends_on` and `--wait` ask of containers.
 
-    service_started                  its start has been asked for: nothing to wait for
+    service_started                  its start has been requested: nothing to wait for
     service_healthy                  all its containers are healthy
     service_completed_successfully   all have ended with status 0
     running_or_healthy (--wait)      healthy where there is a health check, running elsewhere
 
-An unhealthy or ended container is a failure at once, one that its restart policy brings up again
-and again after a minute: it may be waiting for something else that takes its time. Dependencies
-that aren't required only warn.
+An unhealthy or ended container is a failure at once. One that its restart policy starts again and
+again fails only after a minute, since it may be waiting for something slow. Dependencies that
+aren't required only warn.
 """
 
 import time
@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from sampan.compose.api import EngineApi, Json
-from sampan.compose.apply.progress import Progress, Reporter, container_subject
+from sampan.compose.apply.progress import Progress, StepReporter, name_container
 from sampan.compose.model.attributes import DependsOn
 from sampan.errors import Conflict, SampanError, Unavailable
 from sampan.lib.records import Record
@@ -34,12 +34,12 @@ NAMES_ON = {HEALTHY: "Healthy", COMPLETED: "Exited", RUNNING_OR_HEALTHY: "Health
 
 
 def is_waited_for(how: DependsOn) -> bool:
-    """A start that has been asked for is enough for the others."""
+    """Return whether the dependency's condition needs more than a requested start."""
     return how.condition in {HEALTHY, COMPLETED}
 
 
 class DependencyFailed(Conflict):
-    """What was waited for can't come any more."""
+    """A condition that can no longer be met."""
 
 
 class NoHealthcheck(DependencyFailed):
@@ -52,16 +52,18 @@ class Unhealthy(DependencyFailed):
         super().__init__(f"container {name} is unhealthy{why}")
 
 
-class Ended(DependencyFailed):
+class ContainerExited(DependencyFailed):
     def __init__(self, name: str, status: int) -> None:
         super().__init__(f"container {name} exited ({status})")
 
 
 class KeepsExiting(DependencyFailed):
-    """`times` since it is waited for."""
+    """A container that has exited `times` since the wait began."""
 
     def __init__(self, name: str, times: int, lines: Sequence[str]) -> None:
-        super().__init__(with_lines(f"container {name} keeps exiting: {times} times by now", lines))
+        super().__init__(
+            append_last_lines(f"container {name} keeps exiting: {times} times by now", lines)
+        )
 
 
 class NotCompleted(DependencyFailed):
@@ -69,7 +71,7 @@ class NotCompleted(DependencyFailed):
         super().__init__(f'service "{service}" didn\'t complete successfully: exit {status}')
 
 
-def with_lines(text: str, lines: Sequence[str]) -> str:
+def append_last_lines(text: str, lines: Sequence[str]) -> str:
     return "\n  ".join([f"{text}{LAST_LINES}", *lines]) if lines else text
 
 
@@ -83,7 +85,7 @@ class DependencyMissing(Conflict):
         super().__init__(f"{service} is missing dependency {dependency}")
 
 
-class Member(Record, frozen=True):
+class ServiceContainer(Record, frozen=True):
     """One container that is waited for."""
 
     id: str
@@ -91,8 +93,8 @@ class Member(Record, frozen=True):
     service: str
 
 
-def verdict(member: Member, inspected: Json, condition: str) -> bool:
-    """Whether the condition holds. Pure. Raises DependencyFailed when it can't hold any more."""
+def is_condition_met(member: ServiceContainer, inspected: Json, condition: str) -> bool:
+    """Return whether the condition holds. Raises DependencyFailed if it never can. Pure."""
     state = inspected["State"]
     status = str(state.get("Status", ""))
     if condition == COMPLETED:
@@ -102,7 +104,7 @@ def verdict(member: Member, inspected: Json, condition: str) -> bool:
             raise NotCompleted(member.service, int(state["ExitCode"]))
         return True
     if status in {"exited", "dead", "removing"}:
-        raise Ended(member.name, int(state.get("ExitCode") or 0))
+        raise ContainerExited(member.name, int(state.get("ExitCode") or 0))
     checked = _has_check(inspected)
     if not checked:
         if condition == HEALTHY:
@@ -121,8 +123,8 @@ def _has_check(inspected: Json) -> bool:
     return bool((inspected["State"].get("Health") or {}).get("Status", "none") != "none")
 
 
-class Exits:
-    """Watches for containers that end and are started again while they are waited for."""
+class RestartWatch:
+    """A watch on containers that exit and are restarted while they are waited for."""
 
     def __init__(self, api: EngineApi) -> None:
         self._api = api
@@ -130,10 +132,14 @@ class Exits:
         self._first: dict[str, int] = {}
         self._last: dict[str, int] = {}
 
-    def judge(self, member: Member, inspected: Json, condition: str, reporter: Reporter) -> bool:
-        """The verdict. Who is unhealthy for having just ended says so. Raises DependencyFailed."""
+    def judge(
+        self, member: ServiceContainer, inspected: Json, condition: str, reporter: StepReporter
+    ) -> bool:
+        """Return whether the condition holds. Raises DependencyFailed, with log lines after
+        exits.
+        """
         try:
-            held = verdict(member, inspected, condition)
+            held = is_condition_met(member, inspected, condition)
         except NoHealthcheck:
             if time.monotonic() - self._since < SETTLE_S:
                 return False  # it may be about to end, which tells more
@@ -143,12 +149,17 @@ class Exits:
             if state["Status"] != "restarting":
                 raise
             text = f": it exited ({state['ExitCode']}) and restarts"
-            raise Unhealthy(member.name, with_lines(text, self._last_lines(member))) from error
+            raise Unhealthy(
+                member.name, append_last_lines(text, self._read_last_lines(member))
+            ) from error
         if not held:
-            self._note(member, inspected, reporter)
+            self._count_restarts(member, inspected, reporter)
         return held
 
-    def _note(self, member: Member, inspected: Json, reporter: Reporter) -> None:
+    def _count_restarts(
+        self, member: ServiceContainer, inspected: Json, reporter: StepReporter
+    ) -> None:
+        """Report repeated exits. Raises KeepsExiting if they go on for too long."""
         count = int(inspected.get("RestartCount") or 0)
         times = count - self._first.setdefault(member.id, count)
         again = count > self._last.get(member.id, count)
@@ -156,21 +167,21 @@ class Exits:
         if not again or times < TOLD_EXITS:
             return
         if time.monotonic() - self._since > EXITING_S:
-            raise KeepsExiting(member.name, times, self._last_lines(member))
+            raise KeepsExiting(member.name, times, self._read_last_lines(member))
         if times == TOLD_EXITS:
             reporter.working(f"Waiting, has exited {times} times")
 
-    def _last_lines(self, member: Member) -> list[str]:
-        from sampan.compose.apply.logs import copy_logs, logs_query
+    def _read_last_lines(self, member: ServiceContainer) -> list[str]:
+        from sampan.compose.apply.logs import copy_logs, make_logs_query
 
         lines: list[str] = []
         with suppress(SampanError):  # drivers that keep nothing
-            copy_logs(self._api, member.id, logs_query(tail="10"), lines.append)
+            copy_logs(self._api, member.id, make_logs_query(tail="10"), lines.append)
         return lines
 
 
-class Waiting:
-    """Waits with progress; `timeout_s` 0 waits for ever."""
+class ConditionWaiter:
+    """A waiter that reports its progress; `timeout_s` 0 waits for ever."""
 
     def __init__(self, api: EngineApi, progress: Progress, timeout_s: float = 0) -> None:
         self._api = api
@@ -178,22 +189,26 @@ class Waiting:
         self._timeout_s = timeout_s
         self._deadline = time.monotonic() + timeout_s if timeout_s else float("inf")
 
-    def until(self, members: Sequence[Member], condition: str) -> None:
-        """Raises DependencyFailed or WaitedTooLong."""
+    def until(self, members: Sequence[ServiceContainer], condition: str) -> None:
+        """Poll until all containers meet the condition. Raises DependencyFailed or
+        WaitedTooLong.
+        """
         reporters = {
-            member.id: Reporter(self._progress, container_subject(member.name))
+            member.id: StepReporter(self._progress, name_container(member.name))
             for member in members
         }
         for reporter in reporters.values():
             reporter.working("Waiting")
         left = list(members)
-        exits = Exits(self._api)
+        exits = RestartWatch(self._api)
         if condition == RUNNING_OR_HEALTHY:
             time.sleep(SETTLE_S)
         pause_s = FIRST_PAUSE_S
         while left:
             left = [
-                member for member in left if not self._holds(member, condition, reporters, exits)
+                member
+                for member in left
+                if not self._check_once(member, condition, reporters, exits)
             ]
             if not left:
                 return
@@ -202,12 +217,12 @@ class Waiting:
             time.sleep(pause_s)
             pause_s = min(pause_s * 1.5, LONGEST_PAUSE_S)
 
-    def _holds(
+    def _check_once(
         self,
-        member: Member,
+        member: ServiceContainer,
         condition: str,
-        reporters: Mapping[str, Reporter],
-        exits: "Exits",
+        reporters: Mapping[str, StepReporter],
+        exits: "RestartWatch",
     ) -> bool:
         reporter = reporters[member.id]
         try:
@@ -224,9 +239,9 @@ class Waiting:
         self,
         service: str,
         wanted: Mapping[str, DependsOn],
-        members: Mapping[str, Sequence[Member]],
+        members: Mapping[str, Sequence[ServiceContainer]],
     ) -> None:
-        """What a service depends on; `members` are the containers by service."""
+        """Wait for the dependencies of a service; `members` are the containers by service."""
         for other, how in wanted.items():
             if not is_waited_for(how):
                 continue
@@ -238,15 +253,16 @@ class Waiting:
             try:
                 self.until(found, how.condition)
             except DependencyFailed as error:
-                self._judge(other, how, found, error)
+                self._raise_or_warn(other, how, found, error)
 
-    def _judge(
-        self, other: str, how: DependsOn, found: Sequence[Member], error: DependencyFailed
+    def _raise_or_warn(
+        self, other: str, how: DependsOn, found: Sequence[ServiceContainer], error: DependencyFailed
     ) -> None:
+        """Raise the failure of a required dependency; only warn of an optional one."""
         if how.required:
             if isinstance(error, NotCompleted):
                 raise error
             raise DependencyFailed(f"dependency failed to start: {error.message}") from error
         text = f'optional dependency "{other}" failed to start: {error.message}'
         for member in found:
-            Reporter(self._progress, container_subject(member.name)).warning("Skipped", text)
+            StepReporter(self._progress, name_container(member.name)).warning("Skipped", text)

@@ -1,18 +1,18 @@
-"""Which containers each service has while a plan is being carried out.
+"""The containers of each service while a plan is carried out.
 
-Begins with what was observed; steps on several threads put new ones in and take removed ones out.
+They begin as observed; steps on several threads add new ones and take removed ones out.
 """
 
 from threading import Lock
 
-from sampan.compose.apply.conditions import Member
-from sampan.compose.plan.observe import Observed
+from sampan.compose.apply.conditions import ServiceContainer
+from sampan.compose.plan.observe import ObservedProject
 
 
-class Containers:
-    """Which containers each service has now; written by the steps, read by them."""
+class ProjectContainers:
+    """The current containers of each service; safe for several threads."""
 
-    def __init__(self, observed: Observed) -> None:
+    def __init__(self, observed: ObservedProject) -> None:
         self._lock = Lock()
         self._known: dict[str, dict[str, str]] = {}
         for container in observed.containers:
@@ -35,15 +35,17 @@ class Containers:
         with self._lock:
             return {service: list(found.values()) for service, found in self._known.items()}
 
-    def members(self) -> dict[str, list[Member]]:
+    def members(self) -> dict[str, list[ServiceContainer]]:
         with self._lock:
             return {
-                service: [Member(identity, name, service) for identity, name in found.items()]
+                service: [
+                    ServiceContainer(identity, name, service) for identity, name in found.items()
+                ]
                 for service, found in self._known.items()
             }
 
     def find(self, service: str, name: str) -> str:
-        """The id of a container by its name."""
+        """Return the id of the service's container with this name, or the name if it is unknown."""
         with self._lock:
             known = self._known.get(service, {})
         return next((identity for identity, held in known.items() if held == name), name)

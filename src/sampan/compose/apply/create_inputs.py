@@ -1,7 +1,4 @@
-"""What the body of a container depends on besides its project.
-
-Found out by whoever asks the engine, used by the pure translation of a service.
-"""
+"""The inputs of a container's create request that come from the engine, not from the project."""
 
 from collections.abc import Mapping, Sequence
 
@@ -17,12 +14,12 @@ class Inherited(Record, frozen=True, kw_only=True):
     read_only: bool = False
 
 
-class Surroundings(Record, frozen=True, kw_only=True):
-    """What a body depends on besides the project.
+class CreateInputs(Record, frozen=True, kw_only=True):
+    """The inputs of a create request besides the project.
 
-    `links` are names of containers by service. `image` is the image's id, `image_volumes` the
-    paths it declares. `replaces` names the container whose place this one takes, `slug` marks a
-    one-off one; `aliases`: whether the service's names on its networks lead to it.
+    `links` are names of containers by service. `image` is the image's id, `image_volumes` the paths
+    it declares. `replaces` names the container whose place this one takes, and `slug` marks a
+    one-off container. `aliases` says whether the service's names on its networks lead to it.
     """
 
     number: int = 1

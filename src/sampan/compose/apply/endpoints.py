@@ -10,15 +10,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from sampan.compose.apply.create_inputs import Surroundings
+    from sampan.compose.apply.create_inputs import CreateInputs
     from sampan.compose.model.attributes import NetworkAttachment
-    from sampan.compose.model.model import Project, Service
+    from sampan.compose.model.model import ComposeService, Project
 
 Json = dict[str, Any]  # a request's body: the engine's API, not ours
 
 
-def legacy_links(project: Project, service: Service, around: Surroundings) -> list[str]:
-    """ "container:alias" for `links` and `external_links`."""
+def list_links(project: Project, service: ComposeService, around: CreateInputs) -> list[str]:
+    """Return "container:alias" entries for the service's `links` and `external_links`."""
     found: list[str] = []
     for link in service.links:
         target, _, alias = link.partition(":")
@@ -31,27 +31,27 @@ def legacy_links(project: Project, service: Service, around: Surroundings) -> li
     return found
 
 
-def endpoints(project: Project, service: Service, around: Surroundings) -> Json:
-    """By the real name of the network; empty for a network mode."""
+def make_endpoints(project: Project, service: ComposeService, around: CreateInputs) -> Json:
+    """Return the endpoint settings by real network name; none if `network_mode` is set."""
     if service.network_mode:
         return {}
-    links = legacy_links(project, service, around)
+    links = list_links(project, service, around)
     found: Json = {}
     for position, key in enumerate(service.networks_by_priority()):
         attachment = service.networks[key]
-        endpoint: Json = {"Aliases": _aliases(service, attachment, around)}
+        endpoint: Json = {"Aliases": _list_aliases(service, attachment, around)}
         if links:
             endpoint["Links"] = links
         if attachment is not None:
-            endpoint.update(_settings(attachment))
+            endpoint.update(_make_settings(attachment))
         if position == 0 and service.mac_address:
             endpoint["MacAddress"] = service.mac_address
         found[project.networks[key].name] = endpoint
     return found
 
 
-def _aliases(
-    service: Service, attachment: NetworkAttachment | None, around: Surroundings
+def _list_aliases(
+    service: ComposeService, attachment: NetworkAttachment | None, around: CreateInputs
 ) -> list[str]:
     names = [around.name] if around.name else []
     if around.aliases:
@@ -59,7 +59,7 @@ def _aliases(
     return list(dict.fromkeys(names))
 
 
-def _settings(attachment: NetworkAttachment) -> Json:
+def _make_settings(attachment: NetworkAttachment) -> Json:
     addresses: Json = {}
     if attachment.ipv4_address:
         addresses["IPv4Address"] = attachment.ipv4_address

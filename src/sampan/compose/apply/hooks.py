@@ -1,14 +1,14 @@
-"""Commands run in a container after its start and before its stop.
+"""Commands that run in a container after its start and before its stop.
 
-Who shows containers' output shows theirs, too; elsewhere it is told when one fails.
+Their output is shown where containers' output is; elsewhere only when a hook fails.
 """
 
 from collections.abc import Callable, Iterator, Sequence
 
 from sampan.compose.api import EngineApi
 from sampan.compose.apply.logs import read_lines
-from sampan.compose.apply.translate import environment
-from sampan.compose.model.attributes import Hook
+from sampan.compose.apply.translate import format_environment
+from sampan.compose.model.attributes import LifecycleHook
 from sampan.compose.plan.observe import ObservedContainer
 from sampan.errors import SampanError
 
@@ -25,10 +25,10 @@ def run_hooks(
     api: EngineApi,
     service: str,
     container: str,
-    hooks: Sequence[Hook],
+    hooks: Sequence[LifecycleHook],
     heard: Heard | None = None,
 ) -> None:
-    """One after another; `heard` gets each line at once. Raises HookFailed."""
+    """Run hooks in the container in turn; `heard` gets each line of output. Raises HookFailed."""
     for hook in hooks:
         lines: list[str] = []
 
@@ -45,7 +45,7 @@ def run_hooks(
                 "User": hook.user,
                 "Privileged": hook.privileged,
                 "WorkingDir": hook.working_dir,
-                "Env": environment(hook.environment),
+                "Env": format_environment(hook.environment),
                 "Cmd": list(hook.command or ()),
                 "AttachStdout": True,
                 "AttachStderr": True,
@@ -59,11 +59,11 @@ def run_hooks(
 def stop(
     api: EngineApi,
     container: ObservedContainer,
-    hooks: Sequence[Hook] = (),
+    hooks: Sequence[LifecycleHook] = (),
     timeout_s: int | None = None,
     heard: Heard | None = None,
 ) -> None:
-    """Runs the hooks if there is a process to run them beside, then stops."""
+    """Run the hooks if the container is running, then stop it."""
     if container.running:
         run_hooks(api, container.service, container.id, hooks, heard)
     api.stop_container(container.id, timeout_s)

@@ -7,15 +7,15 @@ container's writable layer, so a read-only root can only have those that are bou
 import time
 
 from sampan.compose.api import EngineApi
-from sampan.compose.apply.mounts import config_target, secret_target
+from sampan.compose.apply.mounts import get_config_target, get_secret_target
 from sampan.compose.model.attributes import FileReference
-from sampan.compose.model.model import FileObject, Project, Service
+from sampan.compose.model.model import ComposeService, FileObject, Project
 from sampan.errors import InvalidArgument, Unsupported
 
 DEFAULT_MODE = 0o444
 
 
-class VariableMissing(InvalidArgument):
+class FileVariableMissing(InvalidArgument):
     def __init__(self, kind: str, file: FileObject) -> None:
         super().__init__(
             f'environment variable "{file.environment}" required by {kind} "{file.name}" is not set'
@@ -30,27 +30,27 @@ class ReadOnlyRoot(Unsupported):
         )
 
 
-def inject(api: EngineApi, project: Project, service: Service, container: str) -> None:
+def inject(api: EngineApi, project: Project, service: ComposeService, container: str) -> None:
     """Copy the secrets and configs that aren't bound files into the container.
 
     Raises VariableMissing or ReadOnlyRoot.
     """
-    files = [("secret", project.secrets, one, secret_target(one)) for one in service.secrets]
-    files += [("config", project.configs, one, config_target(one)) for one in service.configs]
+    files = [("secret", project.secrets, one, get_secret_target(one)) for one in service.secrets]
+    files += [("config", project.configs, one, get_config_target(one)) for one in service.configs]
     for kind, known, reference, target in files:
         file = known[reference.source]
         if file.file or file.external:
             continue
         if file.environment and not file.content and file.environment not in project.environment:
-            raise VariableMissing(kind, file)
+            raise FileVariableMissing(kind, file)
         if service.read_only:
             raise ReadOnlyRoot(kind, file, service.name)
-        archive = file_archive(target, file.content.encode("utf-8", "surrogateescape"), reference)
+        archive = pack_file(target, file.content.encode("utf-8", "surrogateescape"), reference)
         api.put_archive(container, "/", archive, copy_owner=bool(reference.uid or reference.gid))
 
 
-def file_archive(target: str, content: bytes, reference: FileReference) -> bytes:
-    """A tar with the one file; directories on the way to it are made."""
+def pack_file(target: str, content: bytes, reference: FileReference) -> bytes:
+    """Return a tar archive with one file and the directories that lead to it."""
     import io
     import tarfile  # half as slow to load as the rest of the program, and rarely needed
 
@@ -58,7 +58,7 @@ def file_archive(target: str, content: bytes, reference: FileReference) -> bytes
     info.size = len(content)
     info.mtime = int(time.time())  # web servers tell by it whether browsers' copies are old
     info.mode = DEFAULT_MODE if reference.mode is None else int(reference.mode)
-    info.uid, info.gid = _number(reference.uid), _number(reference.gid)
+    info.uid, info.gid = _parse_id(reference.uid), _parse_id(reference.gid)
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as out:
         parts = target.strip("/").split("/")[:-1]
@@ -70,7 +70,7 @@ def file_archive(target: str, content: bytes, reference: FileReference) -> bytes
     return buffer.getvalue()
 
 
-def _number(text: str) -> int:
+def _parse_id(text: str) -> int:
     if text and not text.isdecimal():
         raise InvalidArgument(f'invalid user or group id "{text}"')
     return int(text or 0)

@@ -1,7 +1,7 @@
-"""stop, start, restart, kill, pause, unpause and rm of containers that exist.
+"""stop, restart, kill, pause, unpause and rm of existing containers.
 
-Stopping goes in reverse order of dependency, starting in order; independent services run side by
-side. Without the project's files the order comes from the containers' own labels.
+Stopping goes in reverse order of dependency, and independent services run side by side. Without the
+project's files, the order comes from the containers' labels.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -10,32 +10,32 @@ from functools import partial
 
 from sampan.compose.api import EngineApi
 from sampan.compose.apply.hooks import Heard, run_hooks, stop
-from sampan.compose.apply.parallel import UNLIMITED, Step, run_steps
-from sampan.compose.apply.progress import Progress, container_subject, report_step
-from sampan.compose.model.attributes import Hook
+from sampan.compose.apply.parallel import UNLIMITED, ParallelStep, run_steps
+from sampan.compose.apply.progress import Progress, name_container, report_step
+from sampan.compose.model.attributes import LifecycleHook
 from sampan.compose.model.labels import DEPENDENCIES, parse_dependencies
 from sampan.compose.model.model import Project
 from sampan.compose.plan.observe import ObservedContainer
-from sampan.compose.plan.ordering import dependencies
+from sampan.compose.plan.ordering import list_dependencies
 
 Act = Callable[[ObservedContainer], None]
 
 
-def dependency_map(
+def map_dependencies(
     project: Project | None, containers: Iterable[ObservedContainer]
 ) -> dict[str, set[str]]:
-    """What each service depends on: as the files say, else as the labels do."""
+    """Return each service's dependencies, from the files or else from containers' labels."""
     found: dict[str, set[str]] = {}
     for container in containers:
         text = container.labels.get(DEPENDENCIES, "")
         found.setdefault(container.service, set()).update(parse_dependencies(text))
     if project is not None:
         for name, service in project.all_services().items():
-            found[name] = set(dependencies(service))
+            found[name] = set(list_dependencies(service))
     return found
 
 
-def in_order(
+def act_in_order(
     containers: Sequence[ObservedContainer],
     needs: Mapping[str, set[str]],
     act: Act,
@@ -43,14 +43,14 @@ def in_order(
     reverse: bool = False,
     limit: int = UNLIMITED,
 ) -> None:
-    """Calls `act` for each: those of a service after those it needs, or (`reverse`) before."""
+    """Call `act` for each container in threads: after its dependencies, or (`reverse`) before."""
     before: dict[str, set[str]] = {}
     for service, needed in needs.items():
         for other in needed:
             first, then = (service, other) if reverse else (other, service)
             if first != then:
                 before.setdefault(then, set()).add(first)
-    reached = _closure(before)
+    reached = _close_transitively(before)
     by_service: dict[str, list[str]] = {}
     for container in containers:
         by_service.setdefault(container.service, []).append(container.id)
@@ -61,12 +61,12 @@ def in_order(
             for service in reached.get(container.service, ())
             for identity in by_service.get(service, ())
         }
-        steps.append(Step(container.id, partial(act, container), frozenset(after)))
+        steps.append(ParallelStep(container.id, partial(act, container), frozenset(after)))
     run_steps(steps, limit)
 
 
-def _closure(direct: Mapping[str, set[str]]) -> dict[str, set[str]]:
-    """Services between two may have no containers: the order holds over them."""
+def _close_transitively(direct: Mapping[str, set[str]]) -> dict[str, set[str]]:
+    """Return each service's direct and indirect entries: those between may have no containers."""
     found = {}
     for service in direct:
         seen: set[str] = set()
@@ -80,8 +80,8 @@ def _closure(direct: Mapping[str, set[str]]) -> dict[str, set[str]]:
     return found
 
 
-class Lifecycle:
-    """One verb on many containers, with progress."""
+class ContainerVerbs:
+    """Operations on a project's containers, with hooks and reports of progress."""
 
     def __init__(
         self,
@@ -92,28 +92,27 @@ class Lifecycle:
         timeout_s: int | None = None,
         heard: Heard | None = None,
     ) -> None:
-        """`heard` gets what hooks print."""
         self._api = api
         self._progress = progress
         self._project = project
         self._timeout_s = timeout_s
         self._heard = heard
 
-    def _hooks(self, container: ObservedContainer, kind: str) -> Sequence[Hook]:
+    def _get_hooks(self, container: ObservedContainer, kind: str) -> Sequence[LifecycleHook]:
         if self._project is None:
             return ()
         service = self._project.all_services().get(container.service)
-        hooks: Sequence[Hook] = getattr(service, kind) if service else ()
+        hooks: Sequence[LifecycleHook] = getattr(service, kind) if service else ()
         return hooks
 
     def _report(
         self, container: ObservedContainer, begun: str, done: str
     ) -> AbstractContextManager[None]:
-        subject = container_subject(container.name)
+        subject = name_container(container.name)
         return report_step(self._progress, subject, begun, done, failed=f"Error while {begun}")
 
     def stop(self, container: ObservedContainer) -> None:
-        hooks = self._hooks(container, "pre_stop")
+        hooks = self._get_hooks(container, "pre_stop")
         with self._report(container, "Stopping", "Stopped"):
             stop(self._api, container, hooks, self._timeout_s, self._heard)
 
@@ -121,9 +120,9 @@ class Lifecycle:
         run = partial(run_hooks, self._api, container.service, container.id)
         with self._report(container, "Restarting", "Started"):
             if container.running:
-                run(self._hooks(container, "pre_stop"))
+                run(self._get_hooks(container, "pre_stop"))
             self._api.restart_container(container.id, self._timeout_s)
-            run(self._hooks(container, "post_start"))
+            run(self._get_hooks(container, "post_start"))
 
     def kill(self, container: ObservedContainer, signal: str) -> None:
         with self._report(container, "Killing", "Killed"):

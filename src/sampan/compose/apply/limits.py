@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from sampan.compose.model.attributes import ThrottleDevice
-    from sampan.compose.model.model import Service
+    from sampan.compose.model.attributes import BlkioRate
+    from sampan.compose.model.model import ComposeService
 
 Json = dict[str, Any]  # a request's body: the engine's API, not ours
 NANO = 1_000_000_000
 CDI_SEPARATOR = "="
 
 
-def limits(service: Service) -> Json:
+def translate_limits(service: ComposeService) -> Json:
     found: Json = {
         "NanoCpus": round(float(str(service.cpus)) * NANO),
         "CpuShares": service.cpu_shares,
@@ -38,11 +38,11 @@ def limits(service: Service) -> Json:
         found["OomKillDisable"] = True
     if service.pids_limit:
         found["PidsLimit"] = service.pids_limit
-    found.update(_deploy_limits(service))
+    found.update(_translate_deploy_limits(service))
     return found
 
 
-def _deploy_limits(service: Service) -> Json:
+def _translate_deploy_limits(service: ComposeService) -> Json:
     found: Json = {}
     if service.deploy is None:
         return found
@@ -59,7 +59,7 @@ def _deploy_limits(service: Service) -> Json:
     return found
 
 
-def blkio(service: Service) -> Json:
+def translate_blkio(service: ComposeService) -> Json:
     given = service.blkio_config
     if given is None:
         return {}
@@ -68,26 +68,26 @@ def blkio(service: Service) -> Json:
         "BlkioWeightDevice": [
             {"Path": device.path, "Weight": device.weight} for device in given.weight_device
         ],
-        "BlkioDeviceReadBps": _rates(given.device_read_bps),
-        "BlkioDeviceReadIOps": _rates(given.device_read_iops),
-        "BlkioDeviceWriteBps": _rates(given.device_write_bps),
-        "BlkioDeviceWriteIOps": _rates(given.device_write_iops),
+        "BlkioDeviceReadBps": _translate_rates(given.device_read_bps),
+        "BlkioDeviceReadIOps": _translate_rates(given.device_read_iops),
+        "BlkioDeviceWriteBps": _translate_rates(given.device_write_bps),
+        "BlkioDeviceWriteIOps": _translate_rates(given.device_write_iops),
     }
 
 
-def _rates(devices_: Sequence[ThrottleDevice]) -> list[Json]:
+def _translate_rates(devices_: Sequence[BlkioRate]) -> list[Json]:
     return [{"Path": device.path, "Rate": int(device.rate)} for device in devices_]
 
 
-def ulimits(service: Service) -> list[Json]:
+def translate_ulimits(service: ComposeService) -> list[Json]:
     return [
         {"Name": name, "Soft": limit.single or limit.soft, "Hard": limit.single or limit.hard}
         for name, limit in service.ulimits.items()
     ]
 
 
-def devices(service: Service) -> list[Json]:
-    """Host devices; names of the form vendor/class=name are requests (see below)."""
+def translate_devices(service: ComposeService) -> list[Json]:
+    """Return the host devices; names such as vendor/class=name are device requests instead."""
     return [
         {
             "PathOnHost": device.source,
@@ -103,8 +103,8 @@ def _is_cdi(source: str, target: str) -> bool:
     return CDI_SEPARATOR in source and not source.startswith("/") and source == target
 
 
-def device_requests(service: Service) -> list[Json]:
-    """CDI devices by name, and reservations; the engine says which it can't fulfil."""
+def translate_device_requests(service: ComposeService) -> list[Json]:
+    """Return the requests for CDI devices and for reserved devices."""
     named = [device.source for device in service.devices if _is_cdi(device.source, device.target)]
     found: list[Json] = [{"Driver": "cdi", "DeviceIDs": named}] if named else []
     reserved = service.deploy.resources.reservations if service.deploy else None

@@ -24,7 +24,7 @@ BRIGHT = tuple(f"\033[{code};1m" for code in (36, 33, 32, 35, 34))
 
 
 class LogPrinter:
-    """Prints lines; `names` known from the start decide how wide the prefixes are."""
+    """A printer of lines behind their containers' names, for any thread."""
 
     def __init__(
         self,
@@ -44,6 +44,7 @@ class LogPrinter:
         self._lock = Lock()
 
     def register(self, names: Iterable[str]) -> None:
+        """Give each name a colour, and widen the prefixes to the longest name."""
         with self._lock:
             for name in names:
                 if name not in self._colours:
@@ -52,28 +53,28 @@ class LogPrinter:
                     self._width = max(self._width, len(name))
 
     def line(self, name: str, text: str, *, error: bool = False) -> None:
-        """`error`: from the container's standard error."""
+        """Print a line of a container; `error` says that it is from its standard error."""
         self.register([name])
         out = self._errors if error else self._out
         with self._lock:
-            out.write(self._prefix(name) + text + "\n")
+            out.write(self._format_prefix(name) + text + "\n")
             out.flush()
 
     def note(self, name: str, text: str) -> None:
-        """About a container, not from it."""
+        """Print a message about a container, without the prefix of its output."""
         with self._lock:
             erase = ERASE if self._coloured else ""
             self._out.write(f"{erase}{name} {text}\n")
             self._out.flush()
 
-    def _prefix(self, name: str) -> str:
+    def _format_prefix(self, name: str) -> str:
         if not self._prefixed:
             return ""
         text = f"{name.ljust(self._width)}  | "
         return f"{self._colours[name]}{text}{RESET}" if self._coloured else text
 
 
-def _payloads(chunks: Iterable[bytes], *, framed: bool) -> Iterator[tuple[int, bytes]]:
+def _read_payloads(chunks: Iterable[bytes], *, framed: bool) -> Iterator[tuple[int, bytes]]:
     if not framed:
         for chunk in chunks:
             yield STDOUT, chunk
@@ -84,28 +85,28 @@ def _payloads(chunks: Iterable[bytes], *, framed: bool) -> Iterator[tuple[int, b
 
 
 def read_lines(chunks: Iterable[bytes], *, framed: bool) -> Iterator[str]:
-    """Lines without their ends, as soon as each is complete."""
+    """Yield a stream's lines without their ends, each as soon as it is complete."""
     return (line for _, line in read_streams(chunks, framed=framed))
 
 
 def read_streams(chunks: Iterable[bytes], *, framed: bool) -> Iterator[tuple[int, str]]:
-    """The same with the stream that each came from: STDOUT or STDERR."""
+    """Yield a stream's lines, each with its origin: STDOUT or STDERR."""
     pending: dict[int, bytes] = {}
-    for stream, payload in _payloads(chunks, framed=framed):
+    for stream, payload in _read_payloads(chunks, framed=framed):
         *lines, rest = (pending.get(stream, b"") + payload).split(b"\n")
         pending[stream] = rest
         for line in lines:
-            yield stream, _text(line)
+            yield stream, _decode_line(line)
     for stream, rest in pending.items():
         if rest:
-            yield stream, _text(rest)
+            yield stream, _decode_line(rest)
 
 
-def _text(line: bytes) -> str:
+def _decode_line(line: bytes) -> str:
     return line.removesuffix(b"\r").decode("utf-8", "replace")
 
 
-def logs_query(
+def make_logs_query(
     *,
     follow: bool = False,
     since: str = "",
@@ -124,7 +125,7 @@ def logs_query(
 
 
 def copy_logs(api: EngineApi, container: str, query: Query, sink: Callable[[str], None]) -> None:
-    """Reads a container's log to its end (or, following, to the container's)."""
+    """Pass each line of a container's log to `sink`, until the log ends."""
     inspected = api.inspect_container(container)
     response = api.logs(container, query)
     for line in read_lines(response.chunks(), framed=not inspected["Config"]["Tty"]):

@@ -1,8 +1,7 @@
-"""Follows what happens to a project's containers, from the engine's events.
+"""Follows the starts and exits of a project's containers in the engine's events.
 
-One thread reads the event stream and puts what matters into a queue: a container started, or ended
-with a status. The stream is opened by `listen`, before anything is started, so that nothing is
-missed. `ends_for_good` tells an end from a restart by policy.
+One thread reads the event stream and fills a queue. `listen` opens the stream before anything is
+started, so that nothing is missed.
 """
 
 from queue import Empty, SimpleQueue
@@ -18,8 +17,8 @@ from sampan.lib.records import Record
 STARTED, ENDED, FAILED = "started", "ended", "failed"
 
 
-class Happening(Record, frozen=True, kw_only=True):
-    """`moment` is the engine's time in seconds (as text), `status` that of an end."""
+class ContainerChange(Record, frozen=True, kw_only=True):
+    """A container's start or exit. `moment` is the engine's time in seconds, as text."""
 
     kind: str
     container: str = ""
@@ -30,8 +29,8 @@ class Happening(Record, frozen=True, kw_only=True):
     failure: SampanError | None = None
 
 
-def happening_of(event: Json) -> Happening | None:
-    """What an engine event means here; None when it means nothing."""
+def read_change(event: Json) -> ContainerChange | None:
+    """Return the start or exit that an event reports; None for other events and one-offs."""
     action = event.get("Action")
     if action not in {"start", "die"}:
         return None
@@ -40,7 +39,7 @@ def happening_of(event: Json) -> Happening | None:
     if attributes.get(ONEOFF, "") == "True":
         return None
     nanos = int(event.get("timeNano") or 0)
-    return Happening(
+    return ContainerChange(
         kind=STARTED if action == "start" else ENDED,
         container=str(actor.get("ID", "")),
         name=attributes.get("name", ""),
@@ -50,13 +49,13 @@ def happening_of(event: Json) -> Happening | None:
     )
 
 
-class Monitor:
-    """The happenings of one project."""
+class ProjectMonitor:
+    """The queue of starts and exits of one project's containers."""
 
     def __init__(self, api: EngineApi, project: str) -> None:
         self._api = api
         self._project = project
-        self.queue: SimpleQueue[Happening] = SimpleQueue()
+        self.queue: SimpleQueue[ContainerChange] = SimpleQueue()
         self._response: Response | None = None
 
     def listen(self) -> None:
@@ -68,13 +67,13 @@ class Monitor:
     def _read(self, response: Response) -> None:
         try:
             for event in self._api.client.objects(response):
-                if (found := happening_of(event)) is not None:
+                if (found := read_change(event)) is not None:
                     self.queue.put(found)
         except SampanError as error:
-            self.queue.put(Happening(kind=FAILED, failure=error))
+            self.queue.put(ContainerChange(kind=FAILED, failure=error))
 
-    def take_next(self, timeout_s: float | None) -> Happening | None:
-        """None when nothing happens in time. Raises what ended the stream."""
+    def take_next(self, timeout_s: float | None) -> ContainerChange | None:
+        """Return the next start or exit, or None after the timeout. Raises the stream's failure."""
         try:
             found = self.queue.get(timeout=timeout_s)
         except Empty:
@@ -88,8 +87,8 @@ class Monitor:
             self._response.close()
 
 
-def ends_for_good(api: EngineApi, container: str) -> bool:
-    """Whether an ended container stays so: not when the engine is about to start it again."""
+def has_ended_for_good(api: EngineApi, container: str) -> bool:
+    """Return whether an exited container stays stopped, instead of being restarted."""
     try:
         state = api.inspect_container(container)["State"]
     except SampanError:

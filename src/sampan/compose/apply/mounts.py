@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from sampan.compose.apply.create_inputs import Inherited
     from sampan.compose.model.attributes import BindOptions, FileReference, VolumeMount
-    from sampan.compose.model.model import FileObject, Project, Service
+    from sampan.compose.model.model import ComposeService, FileObject, Project
 
 Json = dict[str, Any]  # a request's body: the engine's API, not ours
 BIND, VOLUME, TMPFS, IMAGE = "bind", "volume", "tmpfs", "image"
@@ -40,46 +40,46 @@ class UnknownVolumeType(Unsupported):
         super().__init__(f'service "{service}": volumes of type "{kind}" are not supported')
 
 
-def secret_target(reference: FileReference) -> str:
-    """Where a secret appears: beneath /run/secrets unless an absolute path is given."""
+def get_secret_target(reference: FileReference) -> str:
+    """Return a secret's path in the container: below /run/secrets unless it is absolute."""
     target = reference.target or reference.source
     return target if target.startswith("/") else SECRETS_DIRECTORY + target
 
 
-def config_target(reference: FileReference) -> str:
+def get_config_target(reference: FileReference) -> str:
     target = reference.target or reference.source
     return target if target.startswith("/") else f"/{target}"
 
 
 def translate_mounts(
     project: Project,
-    service: Service,
+    service: ComposeService,
     image_volumes: frozenset[str],
     inherited: Sequence[Inherited],
 ) -> Mounts:
-    """Raises Unsupported for kinds that there are only on other platforms or in a swarm."""
+    """Return a service's binds and mounts. Raises Unsupported for those of swarms or Windows."""
     binds: list[str] = []
     mounts: dict[str, Json] = {}
     carried = {volume.target: volume for volume in inherited}
     targets = {volume.target for volume in service.volumes}
     for target in sorted(image_volumes - targets):
         if target in carried:
-            mounts[target] = _carried(carried[target])
+            mounts[target] = _make_inherited_mount(carried[target])
     for volume in service.volumes:
         if volume.type == VOLUME and not volume.source and volume.target in carried:
-            mounts[volume.target] = _carried(carried[volume.target])
-        elif text := _bind_text(project, volume):
+            mounts[volume.target] = _make_inherited_mount(carried[volume.target])
+        elif text := _format_bind(project, volume):
             binds.append(text)
         else:
-            mounts[volume.target] = _mount(project, service, volume)
+            mounts[volume.target] = _make_mount(project, service, volume)
     for reference in service.secrets:
-        _add_file(mounts, "secret", project.secrets[reference.source], secret_target(reference))
+        _add_file(mounts, "secret", project.secrets[reference.source], get_secret_target(reference))
     for reference in service.configs:
-        _add_file(mounts, "config", project.configs[reference.source], config_target(reference))
+        _add_file(mounts, "config", project.configs[reference.source], get_config_target(reference))
     return Mounts(tuple(binds), tuple(mounts.values()))
 
 
-def _carried(volume: Inherited) -> Json:
+def _make_inherited_mount(volume: Inherited) -> Json:
     mount: Json = {"Type": volume.type, "Source": volume.source, "Target": volume.target}
     if volume.read_only:
         mount["ReadOnly"] = True
@@ -99,8 +99,8 @@ def _add_file(mounts: dict[str, Json], kind: str, file: FileObject, target: str)
         }
 
 
-def _bind_text(project: Project, volume: VolumeMount) -> str:
-    """ "source:target:options", or "" when that can't say all."""
+def _format_bind(project: Project, volume: VolumeMount) -> str:
+    """Return "source:target:options", or "" if the short form can't express the mount."""
     options = ["ro" if volume.read_only else "rw"]
     if volume.type == BIND:
         if _needs_bind_options(volume.bind):
@@ -113,7 +113,7 @@ def _bind_text(project: Project, volume: VolumeMount) -> str:
     given = volume.volume
     if given is not None and (given.labels or given.subpath or given.nocopy):
         return ""
-    return f"{volume_name(project, volume.source)}:{volume.target}:{','.join(options)}"
+    return f"{get_volume_name(project, volume.source)}:{volume.target}:{','.join(options)}"
 
 
 def _needs_bind_options(bind: BindOptions | None) -> bool:
@@ -122,8 +122,8 @@ def _needs_bind_options(bind: BindOptions | None) -> bool:
     return not bind.create_host_path or bool(bind.propagation or bind.recursive)
 
 
-def name_images_by_id(service: Service, ids: Mapping[str, str]) -> Service:
-    """Replace the names of mounted images: the container then tells which build it has."""
+def name_images_by_id(service: ComposeService, ids: Mapping[str, str]) -> ComposeService:
+    """Return the service with mounted images named by id, so that a rebuild can be noticed."""
     volumes = (
         replace(each, source=ids.get(each.source, each.source)) if each.type == IMAGE else each
         for each in service.volumes
@@ -131,12 +131,12 @@ def name_images_by_id(service: Service, ids: Mapping[str, str]) -> Service:
     return replace(service, volumes=tuple(volumes))
 
 
-def volume_name(project: Project, key: str) -> str:
+def get_volume_name(project: Project, key: str) -> str:
     known = project.volumes.get(key)
     return known.name if known is not None else key
 
 
-def _mount(project: Project, service: Service, volume: VolumeMount) -> Json:
+def _make_mount(project: Project, service: ComposeService, volume: VolumeMount) -> Json:
     mount: Json = {"Type": volume.type, "Target": volume.target}
     if volume.read_only:
         mount["ReadOnly"] = True
@@ -144,11 +144,11 @@ def _mount(project: Project, service: Service, volume: VolumeMount) -> Json:
         mount["Consistency"] = volume.consistency
     if volume.type == BIND:
         mount["Source"] = volume.source
-        mount["BindOptions"] = _bind_options(volume.bind)
+        mount["BindOptions"] = _make_bind_options(volume.bind)
     elif volume.type == VOLUME:
         if volume.source:
-            mount["Source"] = volume_name(project, volume.source)
-        mount["VolumeOptions"] = _volume_options(volume)
+            mount["Source"] = get_volume_name(project, volume.source)
+        mount["VolumeOptions"] = _make_volume_options(volume)
     elif volume.type == TMPFS:
         if volume.tmpfs is not None:
             mount["TmpfsOptions"] = {
@@ -163,7 +163,7 @@ def _mount(project: Project, service: Service, volume: VolumeMount) -> Json:
     return mount
 
 
-def _bind_options(bind: BindOptions | None) -> Json:
+def _make_bind_options(bind: BindOptions | None) -> Json:
     if bind is None:
         return {}
     options: Json = {"CreateMountpoint": bind.create_host_path}
@@ -178,7 +178,7 @@ def _bind_options(bind: BindOptions | None) -> Json:
     return options
 
 
-def _volume_options(volume: VolumeMount) -> Json:
+def _make_volume_options(volume: VolumeMount) -> Json:
     given = volume.volume
     if given is None:
         return {}

@@ -9,13 +9,13 @@ from os.path import normpath
 from pathlib import Path
 from typing import Any
 
-from sampan.compose.apply.create_inputs import Surroundings
-from sampan.compose.apply.translate import Json, create_body
+from sampan.compose.apply.create_inputs import CreateInputs
+from sampan.compose.apply.translate import Json, make_create_body
 from sampan.compose.load.canonical import parse_ports
 from sampan.compose.load.decode import decode
 from sampan.compose.load.shellwords import split
-from sampan.compose.model.attributes import Port, VolumeMount
-from sampan.compose.model.model import Project, Service
+from sampan.compose.model.attributes import ServicePort, VolumeMount
+from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.volume_spec import parse_volume
 from sampan.lib.records import Record, replace
 
@@ -44,20 +44,20 @@ class OneOff(Record, frozen=True, kw_only=True):
     use_aliases: bool = False
 
 
-def container_name(project: Project, service: Service, slug: str) -> str:
+def name_oneoff_container(project: Project, service: ComposeService, slug: str) -> str:
     return project.separator.join((project.name, service.name, "run", slug[:SHORT]))
 
 
-def changed_service(service: Service, choices: OneOff, base: str) -> Service:
-    """The service as this container wants it; `base` is where relative paths begin."""
+def apply_choices(service: ComposeService, choices: OneOff, base: str) -> ComposeService:
+    """Return the service with the choices of `run`; relative paths begin at `base`."""
     changes: dict[str, Any] = {  # fields of Service, checked by its constructor
         "restart": "no",
         "container_name": "",
         "scale": None,
         "tty": choices.tty,
         "stdin_open": choices.stdin,
-        "ports": _ports(service, choices),
-        "volumes": _volumes(service, choices, base),
+        "ports": _merge_ports(service, choices),
+        "volumes": _merge_volumes(service, choices, base),
         "environment": {**service.environment, **choices.environment},
         "labels": {**service.labels, **choices.labels},
         "cap_add": (*service.cap_add, *choices.cap_add),
@@ -78,13 +78,13 @@ def changed_service(service: Service, choices: OneOff, base: str) -> Service:
     return replace(service, **changes)
 
 
-def _ports(service: Service, choices: OneOff) -> tuple[Port, ...]:
+def _merge_ports(service: ComposeService, choices: OneOff) -> tuple[ServicePort, ...]:
     own = service.ports if choices.service_ports else ()
     given = [entry for spec in choices.ports for entry in parse_ports(spec)]
-    return (*own, *(decode(Port, entry, ("ports",)) for entry in given))
+    return (*own, *(decode(ServicePort, entry, ("ports",)) for entry in given))
 
 
-def _volumes(service: Service, choices: OneOff, base: str) -> tuple[VolumeMount, ...]:
+def _merge_volumes(service: ComposeService, choices: OneOff, base: str) -> tuple[VolumeMount, ...]:
     given = [decode(VolumeMount, parse_volume(spec), ("volumes",)) for spec in choices.volumes]
     given = [
         replace(volume, source=normpath(Path(base, Path(volume.source).expanduser())))
@@ -96,9 +96,11 @@ def _volumes(service: Service, choices: OneOff, base: str) -> tuple[VolumeMount,
     return (*(v for v in service.volumes if v.target not in targets), *given)
 
 
-def oneoff_body(project: Project, service: Service, choices: OneOff, around: Surroundings) -> Json:
-    """The create request: attached to a stdin of one session, removed by the engine if asked."""
-    body = create_body(project, service, around)
+def make_oneoff_body(
+    project: Project, service: ComposeService, choices: OneOff, around: CreateInputs
+) -> Json:
+    """Return the create request of a one-off container, with its stdin and `--rm` settings."""
+    body = make_create_body(project, service, around)
     body["AttachStdin"] = choices.stdin
     body["StdinOnce"] = choices.stdin
     host: Json = body["HostConfig"]

@@ -1,8 +1,8 @@
-"""Work side by side on threads: requests wait for the engine, not for us.
+"""Runs requests side by side on threads.
 
-`gather` runs calls that don't know of each other. `run_steps` runs a graph: a step begins when
-those it comes after have ended. After the first failure nothing new begins, what runs is waited
-for, and the failure is raised.
+`gather` runs independent calls. `run_steps` runs a graph: a step begins when those it comes after
+have ended. After the first failure nothing new begins, running steps are waited for, and the
+failure is raised.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -17,8 +17,8 @@ T = TypeVar("T")
 UNLIMITED = 0
 
 
-class Step(Record, frozen=True):
-    """`after` are names of steps; names that aren't there are as good as done."""
+class ParallelStep(Record, frozen=True):
+    """A named call that begins when the steps in `after` have ended; unknown names are ignored."""
 
     name: str
     run: Callable[[], object]
@@ -26,7 +26,7 @@ class Step(Record, frozen=True):
 
 
 def gather(calls: Sequence[Callable[[], T]], limit: int = UNLIMITED) -> list[T]:
-    """The results, in the order of the calls. Raises the first failure."""
+    """Run the calls in threads, and return their results in order. Raises the first failure."""
     if len(calls) == 1:
         return [calls[0]()]
     results: dict[int, T] = {}
@@ -34,12 +34,12 @@ def gather(calls: Sequence[Callable[[], T]], limit: int = UNLIMITED) -> list[T]:
     def run(index: int) -> None:
         results[index] = calls[index]()
 
-    run_steps([Step(str(index), partial(run, index)) for index in range(len(calls))], limit)
+    run_steps([ParallelStep(str(index), partial(run, index)) for index in range(len(calls))], limit)
     return [results[index] for index in range(len(calls))]
 
 
-def run_steps(steps: Sequence[Step], limit: int = UNLIMITED) -> None:
-    """Runs all, at most `limit` at once. Raises the first failure; KeyboardInterrupt at once."""
+def run_steps(steps: Sequence[ParallelStep], limit: int = UNLIMITED) -> None:
+    """Run the steps, at most `limit` at once. Raises the first failure; an interrupt at once."""
     waiting = {step.name: step for step in steps}
     unmet = {step.name: set(step.after) & waiting.keys() for step in steps}
     ended: SimpleQueue[tuple[str, BaseException | None]] = SimpleQueue()
@@ -47,7 +47,7 @@ def run_steps(steps: Sequence[Step], limit: int = UNLIMITED) -> None:
     failure: BaseException | None = None
     while waiting or running:
         if failure is None:
-            for name in _ready(waiting, unmet, limit - running if limit > 0 else len(waiting)):
+            for name in _list_ready(waiting, unmet, limit - running if limit > 0 else len(waiting)):
                 step = waiting.pop(name)
                 Thread(target=_attempt, args=(step, ended), daemon=True).start()
                 running += 1
@@ -63,11 +63,13 @@ def run_steps(steps: Sequence[Step], limit: int = UNLIMITED) -> None:
     assert not waiting, f"steps that wait for each other: {sorted(waiting)}"
 
 
-def _ready(waiting: Mapping[str, Step], unmet: Mapping[str, set[str]], room: int) -> list[str]:
+def _list_ready(
+    waiting: Mapping[str, ParallelStep], unmet: Mapping[str, set[str]], room: int
+) -> list[str]:
     return [name for name in waiting if not unmet[name]][: max(room, 0)]
 
 
-def _attempt(step: Step, ended: "SimpleQueue[tuple[str, BaseException | None]]") -> None:
+def _attempt(step: ParallelStep, ended: "SimpleQueue[tuple[str, BaseException | None]]") -> None:
     error: BaseException | None = None
     try:
         step.run()

@@ -1,7 +1,7 @@
-"""What is reported while a plan is carried out: one event a change of one object.
+"""The events that are reported while a plan is carried out: one for each change of an object.
 
-The words are Docker Compose's (`Container x-web-1  Started`): scripts look for them. Who shows the
-events, and how, is the command line's affair.
+The words are Docker Compose's (`Container x-web-1  Started`), because scripts look for them. The
+command line decides how they are shown.
 """
 
 from collections.abc import Iterator
@@ -13,34 +13,34 @@ from sampan.errors import SampanError
 from sampan.lib.records import Record
 
 
-class Phase(StrEnum):
+class StepPhase(StrEnum):
     WORKING = "working"
     DONE = "done"
     WARNING = "warning"
     ERROR = "error"
 
 
-class Event(Record, frozen=True):
-    """`subject` is "Container x-web-1", `text` the word behind it, `detail` what follows.
+class StepEvent(Record, frozen=True):
+    """An event: `subject` is "Container x-web-1", `text` the word behind it, then `detail`.
 
-    `near`: one blank stands before the word, and one behind it. That's how images are told of.
+    `near` puts one blank before the word and one behind it, as Docker Compose does for images.
     """
 
     subject: str
     text: str
-    phase: Phase = Phase.WORKING
+    phase: StepPhase = StepPhase.WORKING
     detail: str = ""
     near: bool = False
 
 
 class Progress(Protocol):
-    """Gets events from any thread."""
+    """A display that takes events from any thread."""
 
-    def report(self, event: Event) -> None: ...
+    def report(self, event: StepEvent) -> None: ...
 
 
-class Reporter:
-    """Events for one object: begin, then done or failed."""
+class StepReporter:
+    """A sender of one object's events: working, then done or failed."""
 
     def __init__(self, progress: Progress, subject: str, *, near: bool = False) -> None:
         self._progress = progress
@@ -48,19 +48,19 @@ class Reporter:
         self._near = near
 
     def working(self, text: str) -> None:
-        self._report(text, Phase.WORKING)
+        self._report(text, StepPhase.WORKING)
 
     def done(self, text: str) -> None:
-        self._report(text, Phase.DONE)
+        self._report(text, StepPhase.DONE)
 
     def warning(self, text: str, detail: str = "") -> None:
-        self._report(text, Phase.WARNING, detail)
+        self._report(text, StepPhase.WARNING, detail)
 
     def failed(self, text: str = "Error", detail: str = "") -> None:
-        self._report(text, Phase.ERROR, detail)
+        self._report(text, StepPhase.ERROR, detail)
 
-    def _report(self, text: str, phase: Phase, detail: str = "") -> None:
-        self._progress.report(Event(self._subject, text, phase, detail, self._near))
+    def _report(self, text: str, phase: StepPhase, detail: str = "") -> None:
+        self._progress.report(StepEvent(self._subject, text, phase, detail, self._near))
 
 
 @contextmanager
@@ -68,7 +68,7 @@ def report_step(
     progress: Progress, subject: str, begun: str, done: str, *, failed: str = "Error"
 ) -> Iterator[None]:
     """Report `begun`, then `done` after the block, or `failed` if it raises a SampanError."""
-    reporter = Reporter(progress, subject)
+    reporter = StepReporter(progress, subject)
     reporter.working(begun)
     try:
         yield
@@ -78,5 +78,5 @@ def report_step(
     reporter.done(done)
 
 
-def container_subject(name: str) -> str:
+def name_container(name: str) -> str:
     return f"Container {name}"

@@ -6,8 +6,8 @@ namespace has that container's id in its hash, and is recreated when it changes.
 
 from collections.abc import Mapping, Sequence
 
-from sampan.compose.model.hashes import service_hash
-from sampan.compose.model.model import Service
+from sampan.compose.model.hashes import hash_service
+from sampan.compose.model.model import ComposeService
 from sampan.compose.plan.ordering import SERVICE_MODE
 from sampan.errors import NotFound
 from sampan.lib.records import replace
@@ -26,18 +26,24 @@ class NothingToShare(NotFound):
         super().__init__(f"cannot share {_SHARED[key]} with service {other}: container missing")
 
 
-def resolved(service: Service, containers: Mapping[str, Sequence[str]]) -> Service:
-    """`containers` are ids by service. Raises NothingToShare."""
+def resolve_references(
+    service: ComposeService, containers: Mapping[str, Sequence[str]]
+) -> ComposeService:
+    """Replace references to other services by their containers' ids. Raises NothingToShare."""
     return replace(
         service,
-        network_mode=_mode(service, "network_mode", containers),
-        ipc=_mode(service, "ipc", containers),
-        pid=_mode(service, "pid", containers),
-        volumes_from=tuple(_volumes_from(entry, containers) for entry in service.volumes_from),
+        network_mode=_resolve_mode(service, "network_mode", containers),
+        ipc=_resolve_mode(service, "ipc", containers),
+        pid=_resolve_mode(service, "pid", containers),
+        volumes_from=tuple(
+            _resolve_volumes_from(entry, containers) for entry in service.volumes_from
+        ),
     )
 
 
-def _mode(service: Service, key: str, containers: Mapping[str, Sequence[str]]) -> str:
+def _resolve_mode(
+    service: ComposeService, key: str, containers: Mapping[str, Sequence[str]]
+) -> str:
     mode: str = getattr(service, key)
     if not mode.startswith(SERVICE_MODE):
         return mode
@@ -47,7 +53,7 @@ def _mode(service: Service, key: str, containers: Mapping[str, Sequence[str]]) -
     return CONTAINER_MODE + containers[other][0]
 
 
-def _volumes_from(entry: str, containers: Mapping[str, Sequence[str]]) -> str:
+def _resolve_volumes_from(entry: str, containers: Mapping[str, Sequence[str]]) -> str:
     if entry.startswith(CONTAINER_MODE):
         return entry.removeprefix(CONTAINER_MODE)
     other, colon, mode = entry.partition(":")
@@ -56,10 +62,10 @@ def _volumes_from(entry: str, containers: Mapping[str, Sequence[str]]) -> str:
     return containers[other][0] + colon + mode
 
 
-def hash_of(service: Service) -> str:
-    """The config hash of a resolved service, as Docker Compose computes it.
+def hash_resolved_service(service: ComposeService) -> str:
+    """Return the config hash of a resolved service, as Docker Compose computes it.
 
-    It forgets the access mode of `volumes_from` when it resolves the name.
+    Docker Compose forgets the access mode of `volumes_from` when it resolves the name.
     """
     sources = tuple(entry.partition(":")[0] for entry in service.volumes_from)
-    return service_hash(replace(service, volumes_from=sources))
+    return hash_service(replace(service, volumes_from=sources))

@@ -1,16 +1,16 @@
-"""Networks and volumes of a project as create requests, and whether existing ones will do."""
+"""A project's networks and volumes as create requests."""
 
 from typing import Any
 
-from sampan.compose.model.hashes import network_hash, volume_hash
-from sampan.compose.model.labels import NETWORK, VOLUME, resource_labels
-from sampan.compose.model.model import Network, Project, Volume
+from sampan.compose.model.hashes import hash_network, hash_volume
+from sampan.compose.model.labels import NETWORK, VOLUME, make_resource_labels
+from sampan.compose.model.model import ComposeNetwork, ComposeVolume, Project
 
 Json = dict[str, Any]  # a request's body: the engine's API, not ours
 
 
-def network_body(project: Project, key: str, network: Network) -> Json:
-    labels = resource_labels(project.name, NETWORK, key, network_hash(network), network.labels)
+def make_network_body(project: Project, key: str, network: ComposeNetwork) -> Json:
+    labels = make_resource_labels(project.name, NETWORK, key, hash_network(network), network.labels)
     body: Json = {
         "Name": network.name,
         "Driver": network.driver,
@@ -40,10 +40,12 @@ def network_body(project: Project, key: str, network: Network) -> Json:
     return body
 
 
-def volume_body(project: Project, key: str, volume: Volume) -> Json:
+def make_volume_body(project: Project, key: str, volume: ComposeVolume) -> Json:
     return {
         "Name": volume.name,
         "Driver": volume.driver,
         "DriverOpts": dict(volume.driver_opts),
-        "Labels": resource_labels(project.name, VOLUME, key, volume_hash(volume), volume.labels),
+        "Labels": make_resource_labels(
+            project.name, VOLUME, key, hash_volume(volume), volume.labels
+        ),
     }

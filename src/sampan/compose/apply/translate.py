@@ -1,19 +1,25 @@
-"""A service as the body of a container create request, the whole of it and nothing else.
+"""Translates a service into the body of a container's create request.
 
-Pure: everything that must be known of the engine (ids of containers that are referred to, the
-image, volumes to carry over) comes in as `Surroundings`. Keys that can't be honoured outside a
-swarm or on this engine are refused here with their name.
+Pure: everything that must be known of the engine (ids of other containers, the image, volumes to
+carry over) is an argument. Keys that can't be honoured outside a swarm or on this engine are
+refused here by name.
 """
 
 from collections.abc import Mapping
 from typing import Any
 
-from sampan.compose.apply.create_inputs import Surroundings
-from sampan.compose.apply.endpoints import endpoints, legacy_links
-from sampan.compose.apply.limits import blkio, device_requests, devices, limits, ulimits
+from sampan.compose.apply.create_inputs import CreateInputs
+from sampan.compose.apply.endpoints import list_links, make_endpoints
+from sampan.compose.apply.limits import (
+    translate_blkio,
+    translate_device_requests,
+    translate_devices,
+    translate_limits,
+    translate_ulimits,
+)
 from sampan.compose.apply.mounts import Mounts, translate_mounts
-from sampan.compose.model.labels import REPLACE, container_labels
-from sampan.compose.model.model import Project, Service
+from sampan.compose.model.labels import REPLACE, make_container_labels
+from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument, Unsupported
 
 Json = dict[str, Any]  # a request's body: the engine's API, not ours
@@ -25,8 +31,8 @@ class NotHonoured(Unsupported):
         super().__init__(f'service "{service}": {key} {why}')
 
 
-def check(service: Service) -> None:
-    """Raises NotHonoured for what this engine can't do, InvalidArgument for half a health check."""
+def check_supported(service: ComposeService) -> None:
+    """Raise NotHonoured for unsupported keys, InvalidArgument for half a health check."""
     test = service.healthcheck
     if test is not None and test.start_interval is not None and test.start_period is None:
         raise InvalidArgument(
@@ -50,23 +56,23 @@ def check(service: Service) -> None:
         raise NotHonoured(service.name, "gpus", "is not supported: name devices instead")
 
 
-def image_name(project: Project, service: Service) -> str:
-    """The image as given, or the name that a built one gets."""
+def name_image(project: Project, service: ComposeService) -> str:
+    """Return the service's image, or the name that a built one gets."""
     return service.image or f"{project.name}{project.separator}{service.name}"
 
 
-def container_name(project: Project, service: Service, number: int) -> str:
+def name_replica(project: Project, service: ComposeService, number: int) -> str:
     return service.container_name or project.separator.join(
         (project.name, service.name, str(number))
     )
 
 
-def create_body(project: Project, service: Service, around: Surroundings) -> Json:
-    """The request's body. Raises NotHonoured."""
-    check(service)
+def make_create_body(project: Project, service: ComposeService, around: CreateInputs) -> Json:
+    """Return the create request for a container of the service. Raises NotHonoured."""
+    check_supported(service)
     mounts = translate_mounts(project, service, around.image_volumes, around.inherited)
-    exposed, bindings = _ports(service)
-    labels = container_labels(
+    exposed, bindings = _translate_ports(service)
+    labels = make_container_labels(
         project,
         service,
         number=around.number,
@@ -77,18 +83,18 @@ def create_body(project: Project, service: Service, around: Surroundings) -> Jso
     if around.replaces:
         labels[REPLACE] = around.replaces
     body: Json = {
-        **_process(project, service),
+        **_translate_process(project, service),
         "Labels": labels,
         "ExposedPorts": exposed,
-        "HostConfig": _host_config(project, service, around, mounts, bindings),
-        "NetworkingConfig": {"EndpointsConfig": endpoints(project, service, around)},
+        "HostConfig": _translate_host_config(project, service, around, mounts, bindings),
+        "NetworkingConfig": {"EndpointsConfig": make_endpoints(project, service, around)},
     }
     if service.stop_grace_period is not None:
         body["StopTimeout"] = int(service.stop_grace_period.seconds)
     return body
 
 
-def _process(project: Project, service: Service) -> Json:
+def _translate_process(project: Project, service: ComposeService) -> Json:
     body: Json = {
         "Hostname": service.hostname,
         "Domainname": service.domainname,
@@ -99,25 +105,25 @@ def _process(project: Project, service: Service) -> Json:
         "Tty": service.tty,
         "OpenStdin": service.stdin_open,
         "StdinOnce": False,
-        "Env": environment(service.environment),
+        "Env": format_environment(service.environment),
         "Cmd": None if service.command is None else list(service.command),
         "Entrypoint": None if service.entrypoint is None else list(service.entrypoint),
-        "Image": image_name(project, service),
+        "Image": name_image(project, service),
         "WorkingDir": service.working_dir,
     }
     if service.stop_signal:
         body["StopSignal"] = service.stop_signal
     if service.healthcheck is not None:
-        body["Healthcheck"] = _healthcheck(service)
+        body["Healthcheck"] = _translate_healthcheck(service)
     return body
 
 
-def environment(variables: Mapping[str, str | None]) -> list[str]:
-    """ "KEY=value"; a KEY alone takes the image's variable away."""
+def format_environment(variables: Mapping[str, str | None]) -> list[str]:
+    """Return "KEY=value" entries; a bare KEY removes the image's variable."""
     return [key if value is None else f"{key}={value}" for key, value in variables.items()]
 
 
-def _healthcheck(service: Service) -> Json:
+def _translate_healthcheck(service: ComposeService) -> Json:
     given = service.healthcheck
     assert given is not None
     found: Json = {"Test": ["NONE"] if given.disable else list(given.test)}
@@ -133,8 +139,8 @@ def _healthcheck(service: Service) -> Json:
     return found
 
 
-def _ports(service: Service) -> tuple[Json, Json]:
-    """ExposedPorts and PortBindings."""
+def _translate_ports(service: ComposeService) -> tuple[Json, Json]:
+    """Return the service's ExposedPorts and PortBindings."""
     exposed: Json = {port: {} for port in service.expose}
     bindings: Json = {}
     for port in service.ports:
@@ -144,8 +150,8 @@ def _ports(service: Service) -> tuple[Json, Json]:
     return exposed, bindings
 
 
-def restart_policy(service: Service) -> Json:
-    """That of `deploy` wins over `restart`."""
+def translate_restart(service: ComposeService) -> Json:
+    """Return the restart policy; that of `deploy` wins over `restart`."""
     policy = service.deploy.restart_policy if service.deploy else None
     if policy is not None:
         name = {"none": "no", "on-failure": "on-failure"}.get(policy.condition, "always")
@@ -154,16 +160,16 @@ def restart_policy(service: Service) -> Json:
     return {"Name": name, "MaximumRetryCount": int(count) if count.isdecimal() else 0}
 
 
-def network_mode(project: Project, service: Service) -> str:
-    """`service:` and `container:` forms have been resolved to ids before."""
+def choose_network_mode(project: Project, service: ComposeService) -> str:
+    """Return the already resolved `network_mode`, else the first network's name, else "none"."""
     if service.network_mode:
         return service.network_mode
     keys = service.networks_by_priority()
     return project.networks[keys[0]].name if keys else NONE_MODE
 
 
-def _host_config(
-    project: Project, service: Service, around: Surroundings, mounts: Mounts, bindings: Json
+def _translate_host_config(
+    project: Project, service: ComposeService, around: CreateInputs, mounts: Mounts, bindings: Json
 ) -> Json:
     logging = service.logging
     host: Json = {
@@ -173,33 +179,33 @@ def _host_config(
             "Type": logging.driver if logging else "",
             "Config": dict(logging.options) if logging else {},
         },
-        "NetworkMode": network_mode(project, service),
+        "NetworkMode": choose_network_mode(project, service),
         "PortBindings": bindings,
-        "RestartPolicy": restart_policy(service),
+        "RestartPolicy": translate_restart(service),
         "AutoRemove": False,
         "ExtraHosts": [
             f"{name}:{address}"
             for name, addresses in sorted(service.extra_hosts.items())
             for address in addresses
         ],
-        "Links": legacy_links(project, service, around),
-        "Ulimits": ulimits(service),
-        "Devices": devices(service),
-        "DeviceRequests": device_requests(service),
+        "Links": list_links(project, service, around),
+        "Ulimits": translate_ulimits(service),
+        "Devices": translate_devices(service),
+        "DeviceRequests": translate_device_requests(service),
         "Tmpfs": {
             path: options for path, _, options in (entry.partition(":") for entry in service.tmpfs)
         },
-        **_isolation(service),
-        **limits(service),
-        **blkio(service),
+        **_translate_isolation(service),
+        **translate_limits(service),
+        **translate_blkio(service),
     }
     if service.init is not None:
         host["Init"] = service.init
     return host
 
 
-def _isolation(service: Service) -> Json:
-    """Namespaces, rights and names: most are passed on as they are."""
+def _translate_isolation(service: ComposeService) -> Json:
+    """Return the settings of namespaces, privileges and DNS, mostly unchanged."""
     return {
         "CapAdd": list(service.cap_add),
         "CapDrop": list(service.cap_drop),

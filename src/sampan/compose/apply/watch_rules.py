@@ -1,12 +1,12 @@
-"""What changed files mean for services with `develop.watch` rules. Pure.
+"""The reactions of services with `develop.watch` rules to changed files. Pure.
 
     sync          into the containers, at the rule's target
     sync+restart  and restart them          sync+exec  and run a command in them
     restart       restart only              rebuild    a new image and new containers
 
 A rule holds for the files below its path that match `include` (if there is any) and nothing in
-`ignore` or the build context's .dockerignore. When one file asks for a rebuild, nothing else is
-done to that service: the new image has it all.
+`ignore` or the build context's .dockerignore. If one file asks for a rebuild, nothing else is done
+to that service: the new image has it all.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -14,7 +14,7 @@ from pathlib import Path
 from posixpath import join
 
 from sampan.builder.dockerfile.ignore import IgnoreRules
-from sampan.compose.model.attributes import Hook, WatchRule
+from sampan.compose.model.attributes import LifecycleHook, WatchRule
 from sampan.compose.model.model import Project
 from sampan.errors import InvalidArgument
 from sampan.lib.records import Record
@@ -56,8 +56,8 @@ class NothingToBuild(InvalidArgument):
         )
 
 
-class Rule(Record, frozen=True):
-    """One rule of one service, with everything that is to be ignored."""
+class ServiceWatchRule(Record, frozen=True):
+    """One watch rule of a service, with its build context's ignore rules."""
 
     service: str
     rule: WatchRule
@@ -69,7 +69,8 @@ class Rule(Record, frozen=True):
         return Path(self.rule.path)
 
     def ignored(self, path: Path) -> bool:
-        relative = _relative(path, self.root)
+        """Return whether the path lies outside the rule's folder or matches an ignore pattern."""
+        relative = _make_relative(path, self.root)
         if relative is None:
             return True
         if relative != "." and (
@@ -77,42 +78,43 @@ class Rule(Record, frozen=True):
             or EPHEMERAL.excluded(relative)
         ):
             return True
-        inside = _relative(path, self.context) if self.context else None
+        inside = _make_relative(path, self.context) if self.context else None
         return inside is not None and inside != "." and self.context_ignore.excluded(inside)
 
     def holds(self, path: Path) -> bool:
+        """Return whether a change of this path triggers the rule."""
         if self.ignored(path):
             return False
-        relative = _relative(path, self.root) or "."
+        relative = _make_relative(path, self.root) or "."
         include = self.rule.include
         return not include or IgnoreRules(patterns=list(include)).excluded(relative)
 
     def target(self, path: Path) -> str:
-        """Where the file belongs in a container."""
-        relative = _relative(path, self.root)
+        """Return the file's path in a container."""
+        relative = _make_relative(path, self.root)
         target = self.rule.target
         return target if relative in {None, "."} else join(target, str(relative))
 
 
-def _relative(path: Path, root: Path) -> str | None:
+def _make_relative(path: Path, root: Path) -> str | None:
     try:
         return path.relative_to(root).as_posix()
     except ValueError:
         return None
 
 
-class Reaction:
-    """What one service needs now: `sync` maps files here to paths in the containers."""
+class WatchReaction:
+    """The work that one service needs; `sync` maps local files to paths in its containers."""
 
     def __init__(self) -> None:
         self.sync: dict[Path, str] = {}
         self.rebuild = False
         self.restart = False
-        self.execs: list[Hook] = []
+        self.execs: list[LifecycleHook] = []
 
 
-def rules_of(project: Project, ignore_texts: Mapping[str, str]) -> list[Rule]:
-    """All rules; `ignore_texts` are .dockerignore files by service.
+def list_rules(project: Project, ignore_texts: Mapping[str, str]) -> list[ServiceWatchRule]:
+    """Return all services' rules; `ignore_texts` are their .dockerignore files.
 
     Raises NoRules, BadAction, NothingToBuild.
     """
@@ -125,23 +127,25 @@ def rules_of(project: Project, ignore_texts: Mapping[str, str]) -> list[Rule]:
                 raise NothingToBuild(service.name)
             context = Path(service.build.context) if service.build else None
             ignore = IgnoreRules(ignore_texts.get(service.name, ""))
-            found.append(Rule(service.name, rule, context, ignore))
+            found.append(ServiceWatchRule(service.name, rule, context, ignore))
     if not found:
         raise NoRules
     return found
 
 
-def reactions(rules: Sequence[Rule], paths: Iterable[Path]) -> dict[str, Reaction]:
-    """By service."""
-    found: dict[str, Reaction] = {}
+def plan_reactions(
+    rules: Sequence[ServiceWatchRule], paths: Iterable[Path]
+) -> dict[str, WatchReaction]:
+    """Return each service's reaction to these changed paths."""
+    found: dict[str, WatchReaction] = {}
     for path in sorted(paths):
         for rule in rules:
             if rule.holds(path):
-                _add(found.setdefault(rule.service, Reaction()), rule, path)
+                _add(found.setdefault(rule.service, WatchReaction()), rule, path)
     return found
 
 
-def _add(reaction: Reaction, rule: Rule, path: Path) -> None:
+def _add(reaction: WatchReaction, rule: ServiceWatchRule, path: Path) -> None:
     action = rule.rule.action
     if action == REBUILD:
         reaction.rebuild = True

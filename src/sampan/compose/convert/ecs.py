@@ -8,10 +8,10 @@ all share one address and no names. Containers: ecs_container; volumes: ecs_volu
 
 import re
 
-from sampan.compose.convert.ecs_container import HANDLED, OTHER, REASONS, container
+from sampan.compose.convert.ecs_container import HANDLED, OTHER, REASONS, convert_container
 from sampan.compose.convert.ecs_volumes import TaskVolumes
-from sampan.compose.convert.report import Report, Source, filled
-from sampan.compose.model.attributes import Placement
+from sampan.compose.convert.report import ConversionReport, ConversionSource, drop_empty
+from sampan.compose.model.attributes import DeployPlacement
 from sampan.compose.model.model import Project
 
 Manifest = dict[str, object]
@@ -28,8 +28,8 @@ _DEPLOY_REASONS = {
 }
 
 
-def ecs(source: Source) -> tuple[Manifest, Report]:
-    report = Report()
+def convert_to_ecs(source: ConversionSource) -> tuple[Manifest, ConversionReport]:
+    report = ConversionReport()
     project = source.project
     volumes = TaskVolumes(project, report)
     containers = []
@@ -38,9 +38,9 @@ def ecs(source: Source) -> tuple[Manifest, Report]:
             report.dropped(service.name, "provider", "a program of this machine provides it")
             continue
         extra = source.from_env_files.get(service.name, {})
-        containers.append(container(project, service, extra, volumes, report))
+        containers.append(convert_container(project, service, extra, volumes, report))
         report.fields(service.name, "deploy", service.deploy, _DEPLOY_REASONS)
-        if service.deploy and service.deploy.placement != Placement():
+        if service.deploy and service.deploy.placement != DeployPlacement():
             report.dropped(service.name, "deploy.placement", "say it to the ECS service")
         if service.scale is not None and service.scale != 1 and service.deploy is None:
             report.dropped(service.name, "scale", _DEPLOY_REASONS["replicas"])
@@ -48,27 +48,27 @@ def ecs(source: Source) -> tuple[Manifest, Report]:
     if len(containers) > MOST_CONTAINERS:
         reason = f"ECS refuses a task of over {MOST_CONTAINERS} containers: convert them in groups"
         report.dropped("", "services", reason)
-    _networks(project, report)
-    return filled(
+    _report_networks(project, report)
+    return drop_empty(
         {
             "family": _NOT_FAMILY.sub("-", project.name)[:255],
             "networkMode": "bridge",
             "requiresCompatibilities": ["EC2"],
             "containerDefinitions": containers,
             "volumes": volumes.definitions,
-            "runtimePlatform": _platform(project, report),
-            **_namespaces(project, report),
+            "runtimePlatform": _convert_platform(project, report),
+            **_convert_namespaces(project, report),
         }
     ), report
 
 
-def _networks(project: Project, report: Report) -> None:
+def _report_networks(project: Project, report: ConversionReport) -> None:
     for key, network in project.networks.items():
         if key != "default" or network.driver_opts or network.ipam.config or network.internal:
             report.dropped("", f"networks.{key}", "all containers are on the machine's one bridge")
 
 
-def _platform(project: Project, report: Report) -> dict[str, str]:
+def _convert_platform(project: Project, report: ConversionReport) -> dict[str, str]:
     wanted = {each.platform for each in project.services.values() if each.platform}
     if len(wanted) > 1:
         report.dropped("", "platform", f"one for all, not {', '.join(sorted(wanted))}")
@@ -82,8 +82,8 @@ def _platform(project: Project, report: Report) -> dict[str, str]:
     return {}
 
 
-def _namespaces(project: Project, report: Report) -> dict[str, str]:
-    """`host`, or shared by the whole task; neither can be said of one container."""
+def _convert_namespaces(project: Project, report: ConversionReport) -> dict[str, str]:
+    """Return `ipcMode` and `pidMode` if all services use the host's; report other modes."""
     found = {}
     for key in ("ipc", "pid"):
         values = {getattr(each, key) or "private" for each in project.services.values()}

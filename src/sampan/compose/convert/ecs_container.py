@@ -7,20 +7,20 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from sampan.compose.apply.translate import image_name
+from sampan.compose.apply.translate import name_image
 from sampan.compose.convert.ecs_linux import KEYS as LINUX_KEYS
-from sampan.compose.convert.ecs_linux import linux_parameters
+from sampan.compose.convert.ecs_linux import convert_linux_parameters
 from sampan.compose.convert.ecs_volumes import TaskVolumes
-from sampan.compose.convert.quantities import mebibytes, whole_seconds
-from sampan.compose.convert.report import Report, filled
+from sampan.compose.convert.quantities import to_mebibytes, to_whole_seconds
+from sampan.compose.convert.report import ConversionReport, drop_empty
 from sampan.compose.convert.settings import (
     LIMIT_KEYS,
-    health_test,
-    limits,
-    restart,
-    runs_to_the_end,
+    find_health_check,
+    is_job,
+    read_limits,
+    read_restart,
 )
-from sampan.compose.model.model import Project, Service
+from sampan.compose.model.model import ComposeService, Project
 
 HANDLED = (
     LIMIT_KEYS
@@ -57,26 +57,29 @@ _NOT_VARIABLE = re.compile(r"[^A-Z0-9_]+")
 _NOT_NAME = re.compile(r"[^A-Za-z0-9_-]+")
 
 
-def container_name(project: Project, service: str) -> str:
-    """Services whose names differ only in what ECS doesn't take get numbers."""
+def name_container(project: Project, service: str) -> str:
+    """Return a service's name as ECS takes it; names that become equal get numbers."""
     label = _NOT_NAME.sub("-", service)[:250]
     alike = [name for name in project.services if _NOT_NAME.sub("-", name)[:250] == label]
     number = alike.index(service) + 1 if service in alike else 1
     return label if number == 1 else f"{label}-{number}"
 
 
-def container(
+def convert_container(
     project: Project,
-    service: Service,
+    service: ComposeService,
     from_env_files: Mapping[str, str],
     volumes: TaskVolumes,
-    report: Report,
+    report: ConversionReport,
 ) -> dict[str, Any]:
     variables = {**from_env_files, **service.environment}
-    return {"name": _name(project, service, report), "image": _image(project, service, report)} | (
-        filled(
+    return {
+        "name": _convert_name(project, service, report),
+        "image": _convert_image(project, service, report),
+    } | (
+        drop_empty(
             {
-                "essential": not runs_to_the_end(project, service),
+                "essential": not is_job(project, service),
                 "entryPoint": list(service.entrypoint or ()),
                 "command": list(service.command or ()),
                 "workingDirectory": service.working_dir,
@@ -86,32 +89,32 @@ def container(
                     for name, text in variables.items()
                     if text is not None
                 ],
-                "secrets": _secrets(project, service, report),
-                "portMappings": _ports(service, report),
-                "links": _links(project, service, report),
-                "dependsOn": _dependencies(project, service, report),
-                "healthCheck": _health(service, report),
-                "restartPolicy": _restart(project, service, report),
-                "logConfiguration": _logging(service, report),
+                "secrets": _convert_secrets(project, service, report),
+                "portMappings": _convert_ports(service, report),
+                "links": _convert_links(project, service, report),
+                "dependsOn": _convert_dependencies(project, service, report),
+                "healthCheck": _convert_health(service, report),
+                "restartPolicy": _convert_restart(project, service, report),
+                "logConfiguration": _convert_logging(service, report),
                 "mountPoints": volumes.mount_points(service),
-                "volumesFrom": _volumes_from(project, service, report),
-                "linuxParameters": linux_parameters(service, report),
-                **_resources(service, report),
-                **_settings(service, report),
+                "volumesFrom": _convert_volumes_from(project, service, report),
+                "linuxParameters": convert_linux_parameters(service, report),
+                **_convert_resources(service, report),
+                **_convert_settings(service, report),
             }
         )
     )
 
 
-def _name(project: Project, service: Service, report: Report) -> str:
-    name = container_name(project, service.name)
+def _convert_name(project: Project, service: ComposeService, report: ConversionReport) -> str:
+    name = name_container(project, service.name)
     if name != service.name:
         report.changed(service.name, "name", f"the container is called {name}")
     return name
 
 
-def _image(project: Project, service: Service, report: Report) -> str:
-    image = image_name(project, service)
+def _convert_image(project: Project, service: ComposeService, report: ConversionReport) -> str:
+    image = name_image(project, service)
     if service.build is not None:
         report.changed(
             service.name, "build", f"nothing is built here: build and push the image {image}"
@@ -122,7 +125,9 @@ def _image(project: Project, service: Service, report: Report) -> str:
     return image
 
 
-def _secrets(project: Project, service: Service, report: Report) -> list[dict[str, str]]:
+def _convert_secrets(
+    project: Project, service: ComposeService, report: ConversionReport
+) -> list[dict[str, str]]:
     for one in service.configs:
         report.dropped(service.name, f"configs.{one.source}", "no files: put it into the image")
     found = {}
@@ -140,7 +145,7 @@ def _secrets(project: Project, service: Service, report: Report) -> list[dict[st
     return list(found.values())
 
 
-def _ports(service: Service, report: Report) -> list[dict[str, Any]]:
+def _convert_ports(service: ComposeService, report: ConversionReport) -> list[dict[str, Any]]:
     found: dict[tuple[int, str, int], dict[str, Any]] = {}
     for port in service.ports:
         key = f"ports.{port.target}"
@@ -161,22 +166,24 @@ def _ports(service: Service, report: Report) -> list[dict[str, Any]]:
     return list(found.values())
 
 
-def _needed(project: Project, service: Service) -> list[str]:
+def _list_dependencies(project: Project, service: ComposeService) -> list[str]:
     return [name for name in service.depends_on if name in project.services]
 
 
-def _links(project: Project, service: Service, report: Report) -> list[str]:
-    """Links give the names of what a service depends on; ECS refuses circles."""
+def _convert_links(
+    project: Project, service: ComposeService, report: ConversionReport
+) -> list[str]:
+    """Return links to the service's dependencies, which give it their names; ECS refuses cycles."""
     if service.network_mode not in {"", "bridge", "default"}:
         report.dropped(service.name, "network_mode", "can be said of the whole task only")
     for key, attachment in service.networks.items():
         if attachment is not None and attachment.__dict__ != type(attachment)().__dict__:
             report.dropped(service.name, f"networks.{key}", "no settings of a network's end")
-    found = [container_name(project, name) for name in _needed(project, service)]
+    found = [name_container(project, name) for name in _list_dependencies(project, service)]
     for link in service.links:
         name, _, alias = link.partition(":")
         if name in project.services and alias:
-            found.append(f"{container_name(project, name)}:{alias}")
+            found.append(f"{name_container(project, name)}:{alias}")
     if service.networks and len(project.services) > 1:
         report.changed(
             service.name, "networks", "finds by name only what it depends on (links of the bridge)"
@@ -184,34 +191,39 @@ def _links(project: Project, service: Service, report: Report) -> list[str]:
     return list(dict.fromkeys(found))
 
 
-def _dependencies(project: Project, service: Service, report: Report) -> list[dict[str, str]]:
+def _convert_dependencies(
+    project: Project, service: ComposeService, report: ConversionReport
+) -> list[dict[str, str]]:
     found = []
-    for name in _needed(project, service):
+    for name in _list_dependencies(project, service):
         how = service.depends_on[name]
         condition = CONDITIONS.get(how.condition, "START")
-        if condition == "HEALTHY" and health_test(project.services[name], Report()) is None:
+        if (
+            condition == "HEALTHY"
+            and find_health_check(project.services[name], ConversionReport()) is None
+        ):
             report.dropped(
                 service.name, f"depends_on.{name}", "its health check isn't in the file: START"
             )
             condition = "START"
         if how.restart:
             report.dropped(service.name, f"depends_on.{name}.restart", "restarts don't spread")
-        found.append({"containerName": container_name(project, name), "condition": condition})
+        found.append({"containerName": name_container(project, name), "condition": condition})
     return found
 
 
-def _health(service: Service, report: Report) -> dict[str, Any]:
-    check = health_test(service, report)
+def _convert_health(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
+    check = find_health_check(service, report)
     if check is None:
         return {}
     if check.start_interval:
         report.dropped(service.name, "healthcheck.start_interval", "always the same interval")
     found: dict[str, Any] = {"command": list(check.test)}
     wanted = {
-        "interval": whole_seconds(check.interval) if check.interval else None,
-        "timeout": whole_seconds(check.timeout) if check.timeout else None,
+        "interval": to_whole_seconds(check.interval) if check.interval else None,
+        "timeout": to_whole_seconds(check.timeout) if check.timeout else None,
         "retries": check.retries,
-        "startPeriod": whole_seconds(check.start_period) if check.start_period else None,
+        "startPeriod": to_whole_seconds(check.start_period) if check.start_period else None,
     }
     for name, value in wanted.items():
         if value is None:
@@ -225,9 +237,11 @@ def _health(service: Service, report: Report) -> dict[str, Any]:
     return found
 
 
-def _restart(project: Project, service: Service, report: Report) -> dict[str, Any]:
-    policy = restart(service)
-    if not policy.stated or runs_to_the_end(project, service):
+def _convert_restart(
+    project: Project, service: ComposeService, report: ConversionReport
+) -> dict[str, Any]:
+    policy = read_restart(service)
+    if not policy.stated or is_job(project, service):
         return {}
     if policy.attempts is not None:
         report.dropped(service.name, "restart", "attempts aren't counted")
@@ -237,17 +251,19 @@ def _restart(project: Project, service: Service, report: Report) -> dict[str, An
     return {"enabled": True, **ignored}
 
 
-def _logging(service: Service, report: Report) -> dict[str, Any]:
+def _convert_logging(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
     if service.logging is None:
         return {}
     driver = service.logging.driver or "json-file"
     if driver not in DRIVERS:
         report.dropped(service.name, "logging", f"no driver {driver}")
         return {}
-    return filled({"logDriver": driver, "options": dict(service.logging.options)})
+    return drop_empty({"logDriver": driver, "options": dict(service.logging.options)})
 
 
-def _volumes_from(project: Project, service: Service, report: Report) -> list[dict[str, Any]]:
+def _convert_volumes_from(
+    project: Project, service: ComposeService, report: ConversionReport
+) -> list[dict[str, Any]]:
     found = []
     for text in service.volumes_from:
         name, _, mode = text.partition(":")
@@ -255,21 +271,21 @@ def _volumes_from(project: Project, service: Service, report: Report) -> list[di
             report.dropped(service.name, "volumes_from", "no containers besides the task's")
         else:
             found.append(
-                {"sourceContainer": container_name(project, name), "readOnly": mode == "ro"}
+                {"sourceContainer": name_container(project, name), "readOnly": mode == "ro"}
             )
     return found
 
 
-def _resources(service: Service, report: Report) -> dict[str, Any]:
-    wanted = limits(service, report)
+def _convert_resources(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
+    wanted = read_limits(service, report)
     cpus = wanted.reserved_cpus or wanted.cpus
     if wanted.cpus:
         report.changed(service.name, "cpus", "a share of the machine, not a ceiling")
     found: dict[str, Any] = {"cpu": round(cpus * 1024) or service.cpu_shares or None}
     if wanted.memory_bytes:
-        found["memory"] = max(LEAST_MIB, mebibytes(wanted.memory_bytes))
+        found["memory"] = max(LEAST_MIB, to_mebibytes(wanted.memory_bytes))
     if wanted.reserved_bytes:
-        found["memoryReservation"] = max(LEAST_MIB, mebibytes(wanted.reserved_bytes))
+        found["memoryReservation"] = max(LEAST_MIB, to_mebibytes(wanted.reserved_bytes))
     if not wanted.memory_bytes and not wanted.reserved_bytes:
         report.changed(
             service.name, "mem_reservation", f"ECS demands one: {RESERVED_MIB} MiB, without limit"
@@ -280,7 +296,7 @@ def _resources(service: Service, report: Report) -> dict[str, Any]:
     return found
 
 
-def _convert_security_options(service: Service, report: Report) -> list[str]:
+def _convert_security_options(service: ComposeService, report: ConversionReport) -> list[str]:
     """Return `security_opt` in ECS's spellings, and report the options that ECS doesn't have."""
     found = []
     for text in service.security_opt:
@@ -294,8 +310,8 @@ def _convert_security_options(service: Service, report: Report) -> list[str]:
     return found
 
 
-def _settings(service: Service, report: Report) -> dict[str, Any]:
-    stop = whole_seconds(service.stop_grace_period, 0) if service.stop_grace_period else None
+def _convert_settings(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
+    stop = to_whole_seconds(service.stop_grace_period, 0) if service.stop_grace_period else None
     if stop is not None and stop > LONGEST_STOP_S:
         report.changed(service.name, "stop_grace_period", f"{LONGEST_STOP_S} s at most")
         stop = LONGEST_STOP_S

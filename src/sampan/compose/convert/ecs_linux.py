@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from sampan.compose.convert.quantities import mebibytes
-from sampan.compose.convert.report import Report, filled
-from sampan.compose.convert.settings import tmpfs_options
-from sampan.compose.model.model import Service
+from sampan.compose.convert.quantities import to_mebibytes
+from sampan.compose.convert.report import ConversionReport, drop_empty
+from sampan.compose.convert.settings import parse_tmpfs
+from sampan.compose.model.model import ComposeService
 from sampan.compose.model.scalars import Bytes
 from sampan.errors import InvalidArgument
 
@@ -19,24 +19,24 @@ TMPFS_MIB = 64  # ECS demands a size, Compose doesn't
 _PERMISSIONS = {"r": "read", "w": "write", "m": "mknod"}
 
 
-def linux_parameters(service: Service, report: Report) -> dict[str, Any]:
+def convert_linux_parameters(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
     added = [each.removeprefix("CAP_") for each in service.cap_add]
     dropped = [each.removeprefix("CAP_") for each in service.cap_drop]
-    return filled(
+    return drop_empty(
         {
-            "capabilities": filled({"add": added, "drop": dropped}),
-            "devices": _devices(service),
+            "capabilities": drop_empty({"add": added, "drop": dropped}),
+            "devices": _convert_devices(service),
             "initProcessEnabled": service.init,
-            "sharedMemorySize": mebibytes(service.shm_size) if service.shm_size else None,
-            "tmpfs": _memory_mounts(service, report),
-            **_swap(service, report),
+            "sharedMemorySize": to_mebibytes(service.shm_size) if service.shm_size else None,
+            "tmpfs": _convert_memory_mounts(service, report),
+            **_convert_swap(service, report),
         }
     )
 
 
-def _devices(service: Service) -> list[dict[str, Any]]:
+def _convert_devices(service: ComposeService) -> list[dict[str, Any]]:
     return [
-        filled(
+        drop_empty(
             {
                 "hostPath": each.source,
                 "containerPath": each.target,
@@ -47,11 +47,11 @@ def _devices(service: Service) -> list[dict[str, Any]]:
     ]
 
 
-def _swap(service: Service, report: Report) -> dict[str, int]:
+def _convert_swap(service: ComposeService, report: ConversionReport) -> dict[str, int]:
     found: dict[str, int] = {}
     if service.memswap_limit:
         if service.memswap_limit > service.mem_limit > 0:
-            found["maxSwap"] = mebibytes(service.memswap_limit - service.mem_limit)
+            found["maxSwap"] = to_mebibytes(service.memswap_limit - service.mem_limit)
         elif service.memswap_limit == service.mem_limit:
             found["maxSwap"] = 0
         else:
@@ -64,25 +64,30 @@ def _swap(service: Service, report: Report) -> dict[str, int]:
     return found
 
 
-def _memory_mounts(service: Service, report: Report) -> list[dict[str, Any]]:
+def _convert_memory_mounts(
+    service: ComposeService, report: ConversionReport
+) -> list[dict[str, Any]]:
     found = []
     for text in service.tmpfs:
-        path, options = tmpfs_options(text)
-        size = _size(service, path, options.pop("size", ""), report)
+        path, options = parse_tmpfs(text)
+        size = _convert_tmpfs_size(service, path, options.pop("size", ""), report)
         words = [f"{name}={value}" if value else name for name, value in options.items()]
-        found.append(filled({"containerPath": path, "size": size, "mountOptions": words}))
+        found.append(drop_empty({"containerPath": path, "size": size, "mountOptions": words}))
     for mount in service.volumes:
         if mount.type == "tmpfs":
             size_text = str(int(mount.tmpfs.size)) if mount.tmpfs and mount.tmpfs.size else ""
-            size = _size(service, mount.target, size_text, report)
+            size = _convert_tmpfs_size(service, mount.target, size_text, report)
             found.append({"containerPath": mount.target, "size": size})
     return found
 
 
-def _size(service: Service, path: str, text: str, report: Report) -> int:
+def _convert_tmpfs_size(
+    service: ComposeService, path: str, text: str, report: ConversionReport
+) -> int:
+    """Return a tmpfs size in MiB; report and use a default if it is missing or unreadable."""
     try:
         if text:
-            return mebibytes(int(Bytes.read(text)))
+            return to_mebibytes(int(Bytes.read(text)))
     except InvalidArgument:
         report.dropped(service.name, f"tmpfs.{path}.size", "a share of the memory can't be named")
     report.changed(service.name, f"tmpfs.{path}", f"ECS demands a size: {TMPFS_MIB} MiB")

@@ -9,15 +9,15 @@ tmpfs          linuxParameters (ecs_container)
 import re
 from typing import Any
 
-from sampan.compose.convert.report import Report, filled
-from sampan.compose.convert.settings import lost_mount_settings
-from sampan.compose.model.model import Project, Service, Volume
+from sampan.compose.convert.report import ConversionReport, drop_empty
+from sampan.compose.convert.settings import report_mount_settings
+from sampan.compose.model.model import ComposeService, ComposeVolume, Project
 
 _NOT_NAME = re.compile(r"[^A-Za-z0-9_-]+")
 
 
 class TaskVolumes:
-    def __init__(self, project: Project, report: Report) -> None:
+    def __init__(self, project: Project, report: ConversionReport) -> None:
         self._project = project
         self._report = report
         self._found: dict[str, dict[str, Any]] = {}
@@ -27,6 +27,9 @@ class TaskVolumes:
         return [{"name": name, **each} for name, each in self._found.items()]
 
     def _add(self, name: str, definition: dict[str, Any]) -> str:
+        """Define a volume and return its name, with a number if another definition has that
+        name.
+        """
         name = _NOT_NAME.sub("-", name).strip("-")[:250]
         base, count = name, 1
         while self._found.get(name, definition) != definition:
@@ -35,15 +38,16 @@ class TaskVolumes:
         self._found[name] = definition
         return name
 
-    def mount_points(self, service: Service) -> list[dict[str, Any]]:
+    def mount_points(self, service: ComposeService) -> list[dict[str, Any]]:
+        """Return the service's mount points, and define the volumes that they refer to."""
         found = []
         for mount in service.volumes:
             key = f"volumes.{mount.target}"
-            lost_mount_settings(service, mount, self._report)
+            report_mount_settings(service, mount, self._report)
             match mount.type:
                 case "volume" if mount.source:
-                    volume = self._project.volumes.get(mount.source, Volume())
-                    name = self._add(mount.source, self._named(mount.source, volume))
+                    volume = self._project.volumes.get(mount.source, ComposeVolume())
+                    name = self._add(mount.source, self._convert_named(mount.source, volume))
                     if mount.volume and mount.volume.subpath:
                         self._report.dropped(service.name, f"{key}.subpath", "whole volumes only")
                 case "volume":
@@ -62,15 +66,15 @@ class TaskVolumes:
                     continue
             read_only = mount.read_only or None
             point = {"sourceVolume": name, "containerPath": mount.target, "readOnly": read_only}
-            found.append(filled(point))
+            found.append(drop_empty(point))
         return found
 
-    def _named(self, key: str, volume: Volume) -> dict[str, Any]:
+    def _convert_named(self, key: str, volume: ComposeVolume) -> dict[str, Any]:
         if volume.external:
             self._report.changed("", f"volumes.{key}.external", "must be there on every machine")
         self._report.changed("", f"volumes.{key}", "each machine has its own: for EFS, edit this")
         return {
-            "dockerVolumeConfiguration": filled(
+            "dockerVolumeConfiguration": drop_empty(
                 {
                     "scope": "shared",
                     "autoprovision": not volume.external,

@@ -10,15 +10,15 @@ Pure but for the files that `Source.read` reads. The order is the one to apply t
 mount comes first. One namespace holds one project: names have no project in front.
 """
 
-from sampan.compose.convert.kubernetes_files import Files
-from sampan.compose.convert.kubernetes_network import services
-from sampan.compose.convert.kubernetes_scope import LOAD_BALANCER, Manifest, Scope
+from sampan.compose.convert.kubernetes_files import FileManifests
+from sampan.compose.convert.kubernetes_network import make_services
+from sampan.compose.convert.kubernetes_scope import LOAD_BALANCER, KubernetesScope, Manifest
 from sampan.compose.convert.kubernetes_security import HANDLED as SECURITY_KEYS
-from sampan.compose.convert.kubernetes_volumes import claims
-from sampan.compose.convert.kubernetes_workload import workload
-from sampan.compose.convert.report import Report, Source
+from sampan.compose.convert.kubernetes_volumes import make_claims
+from sampan.compose.convert.kubernetes_workload import make_workload
+from sampan.compose.convert.report import ConversionReport, ConversionSource
 from sampan.compose.convert.settings import LIMIT_KEYS
-from sampan.compose.model.model import Service
+from sampan.compose.model.model import ComposeService
 
 HANDLED = (
     SECURITY_KEYS
@@ -67,11 +67,11 @@ _ADDRESS_KEYS = ("ipv4_address", "ipv6_address", "link_local_ips", "mac_address"
 _ATTACHED = ("interface_name", "priority", "gw_priority")
 
 
-def kubernetes(
-    source: Source, *, service_type: str = LOAD_BALANCER, volumes_at_root: bool = False
-) -> tuple[list[Manifest], Report]:
-    scope = Scope(source, service_type, volumes_at_root=volumes_at_root)
-    files = Files(scope)
+def convert_to_kubernetes(
+    source: ConversionSource, *, service_type: str = LOAD_BALANCER, volumes_at_root: bool = False
+) -> tuple[list[Manifest], ConversionReport]:
+    scope = KubernetesScope(source, service_type, volumes_at_root=volumes_at_root)
+    files = FileManifests(scope)
     for name in scope.project.services:  # names go by the file's order, not by who asks first
         scope.services.of(name)
     running: list[Manifest] = []
@@ -79,17 +79,17 @@ def kubernetes(
         if service.provider is not None:
             scope.report.dropped(service.name, "provider", "a program of this machine provides it")
             continue
-        running += services(scope, service)
-        running.append(workload(scope, files, service))
-        _network(scope, service)
-        _order(scope, service)
+        running += make_services(scope, service)
+        running.append(make_workload(scope, files, service))
+        _report_network(scope, service)
+        _report_dependencies(scope, service)
         scope.report.rest(service, HANDLED, REASONS, OTHER)
     for key, network in scope.project.networks.items():
         scope.report.fields("", f"networks.{key}", network, NETWORK_REASONS)
-    return [*files.manifests, *claims(scope), *running], scope.report
+    return [*files.manifests, *make_claims(scope), *running], scope.report
 
 
-def _network(scope: Scope, service: Service) -> None:
+def _report_network(scope: KubernetesScope, service: ComposeService) -> None:
     mode = service.network_mode
     if mode not in {"", "host", "bridge", "default"}:
         scope.report.dropped(service.name, "network_mode", f"{mode}: a pod has its own network")
@@ -109,7 +109,7 @@ def _network(scope: Scope, service: Service) -> None:
         )
 
 
-def _order(scope: Scope, service: Service) -> None:
+def _report_dependencies(scope: KubernetesScope, service: ComposeService) -> None:
     for name, how in service.depends_on.items():
         scope.report.dropped(
             service.name,

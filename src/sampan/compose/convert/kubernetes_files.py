@@ -8,20 +8,20 @@ reference stays and the report says what must exist first.
 import base64
 from collections.abc import Mapping
 
-from sampan.compose.convert.kubernetes_scope import Manifest, Scope
-from sampan.compose.convert.names import file_key, is_file_key
+from sampan.compose.convert.kubernetes_scope import KubernetesScope, Manifest
+from sampan.compose.convert.names import is_file_key, make_file_key
 from sampan.compose.model.attributes import FileReference
-from sampan.compose.model.model import FileObject, Service
+from sampan.compose.model.model import ComposeService, FileObject
 
 LARGEST = 1 << 20  # of a ConfigMap or Secret
 SECRET_FOLDER = "/run/secrets/"  # noqa: S105 - a path
 CONTENT = {"configs": "ConfigMap", "secrets": "Secret"}
 
 
-class Files:
-    """Collects the objects; each is made once, by whoever mounts it first."""
+class FileManifests:
+    """The ConfigMaps and Secrets of a project; each is made when it is first mounted."""
 
-    def __init__(self, scope: Scope) -> None:
+    def __init__(self, scope: KubernetesScope) -> None:
         self._scope = scope
         self._objects: dict[tuple[str, str], Manifest] = {}
 
@@ -29,14 +29,14 @@ class Files:
     def manifests(self) -> list[Manifest]:
         return [self._objects[key] for key in sorted(self._objects)]
 
-    def reference(self, kind: str, service: Service, one: FileReference) -> tuple[str, str]:
-        """The object's name and its key, for `one` of a service's configs or secrets."""
+    def reference(self, kind: str, service: ComposeService, one: FileReference) -> tuple[str, str]:
+        """Add the object for a service's config or secret, and return its name and key."""
         part = getattr(self._scope.project, kind).get(one.source) or FileObject()
-        key = file_key(one.source)
+        key = make_file_key(one.source)
         if part.external:
-            return self._external(kind, one.source, part), key
+            return self._name_external(kind, one.source, part), key
         name = self._scope.files.of(one.source, f"{kind} {one.source}")
-        content = self._content(part)
+        content = self._read_content(part)
         where = f"{kind}.{one.source}"
         self._scope.report.fields("", where, part, {"template_driver": "no templates"})
         if content is None or len(content) > LARGEST:
@@ -48,16 +48,16 @@ class Files:
             self._add(CONTENT[kind], name, {key: content})
         return name, key
 
-    def _external(self, kind: str, source: str, part: FileObject) -> str:
+    def _name_external(self, kind: str, source: str, part: FileObject) -> str:
         name = self._scope.files.of(part.name or source, f"{kind} {source}")
         self._scope.report.changed(
             "",
             f"{kind}.{source}.external",
-            f"the {CONTENT[kind]} {name} must exist, with the key {file_key(source)}",
+            f"the {CONTENT[kind]} {name} must exist, with the key {make_file_key(source)}",
         )
         return name
 
-    def _content(self, part: FileObject) -> bytes | None:
+    def _read_content(self, part: FileObject) -> bytes | None:
         if part.driver:
             return None
         if part.file:
@@ -67,17 +67,17 @@ class Files:
             return b"" if part.environment in environment else None
         return part.content.encode()
 
-    def mounted(self, service: Service, path: str, content: bytes) -> tuple[str, str]:
-        """A ConfigMap for a file that the Compose file binds from its own folder."""
+    def mounted(self, service: ComposeService, path: str, content: bytes) -> tuple[str, str]:
+        """Add a ConfigMap for a file bound from the project's folder; return its name and key."""
         name = self._scope.files.of(
             f"{service.name}-{path.rpartition('/')[2]}", f"{service.name} {path}"
         )
-        key = file_key(path.rpartition("/")[2])
+        key = make_file_key(path.rpartition("/")[2])
         self._add("ConfigMap", name, {key: content})
         return name, key
 
-    def variables(self, service: Service, values: Mapping[str, str]) -> list[Manifest]:
-        """`envFrom` for what came from env files."""
+    def variables(self, service: ComposeService, values: Mapping[str, str]) -> list[Manifest]:
+        """Add a ConfigMap for the variables of env files, and return the `envFrom` for it."""
         kept = {name: text.encode() for name, text in values.items() if is_file_key(name)}
         for name in values.keys() - kept.keys():
             self._scope.report.dropped(service.name, f"env_file.{name}", "no name of a variable")
@@ -107,8 +107,8 @@ class Files:
         self._objects[kind, name] = found
 
 
-def target(kind: str, one: FileReference) -> str:
-    """Where Compose puts it."""
+def get_mount_path(kind: str, one: FileReference) -> str:
+    """Return the path at which Compose mounts a config or secret."""
     folder = SECRET_FOLDER if kind == "secrets" else "/"
     path = one.target or one.source
     return path if path.startswith("/") else folder + path

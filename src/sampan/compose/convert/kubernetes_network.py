@@ -6,25 +6,25 @@
 <name>-published  LoadBalancer or NodePort: the published ports
 """
 
-from sampan.compose.convert.kubernetes_scope import NODE_PORT, Manifest, Scope
-from sampan.compose.convert.names import dns_label
-from sampan.compose.convert.report import filled
-from sampan.compose.convert.settings import runs_to_the_end
-from sampan.compose.model.attributes import Port
-from sampan.compose.model.model import Service
+from sampan.compose.convert.kubernetes_scope import NODE_PORT, KubernetesScope, Manifest
+from sampan.compose.convert.names import make_dns_label
+from sampan.compose.convert.report import drop_empty
+from sampan.compose.convert.settings import is_job
+from sampan.compose.model.attributes import ServicePort
+from sampan.compose.model.model import ComposeService
 
 NODE_PORTS = range(30000, 32768)  # what clusters allow by default
 LOOPBACK = ("127.", "::1")
 
 
-def host_ports(service: Service) -> dict[tuple[int, str], Port]:
-    """Ports that are published on the very node."""
-    return {_key(each): each for each in service.ports if each.mode == "host"}
+def list_host_ports(service: ComposeService) -> dict[tuple[int, str], ServicePort]:
+    """Return the ports that are published on the node itself, by target and protocol."""
+    return {_get_port_key(each): each for each in service.ports if each.mode == "host"}
 
 
-def container_ports(service: Service) -> list[tuple[int, str]]:
-    """Every port of the service with its protocol, each once."""
-    found = dict.fromkeys(_key(each) for each in service.ports)
+def list_container_ports(service: ComposeService) -> list[tuple[int, str]]:
+    """Return each published or exposed port of the service once, with its protocol."""
+    found = dict.fromkeys(_get_port_key(each) for each in service.ports)
     for text in service.expose:
         numbers, _, protocol = text.partition("/")
         first, _, last = numbers.partition("-")
@@ -34,55 +34,66 @@ def container_ports(service: Service) -> list[tuple[int, str]]:
     return list(found)
 
 
-def _key(port: Port) -> tuple[int, str]:
+def _get_port_key(port: ServicePort) -> tuple[int, str]:
     return port.target, (port.protocol or "tcp").upper()
 
 
-def port_name(port: int, protocol: str) -> str:
+def name_port(port: int, protocol: str) -> str:
     return f"{protocol.lower()}-{port}"
 
 
-def services(scope: Scope, service: Service) -> list[Manifest]:
+def make_services(scope: KubernetesScope, service: ComposeService) -> list[Manifest]:
+    """Return the Services for a service's name, its aliases and its published ports."""
     if service.network_mode == "none":
         return []
-    ports = container_ports(service)
-    if not ports and runs_to_the_end(scope.project, service):
+    ports = list_container_ports(service)
+    if not ports and is_job(scope.project, service):
         return []
     own = scope.services.of(service.name)
     if own != service.name:
         scope.report.changed(
             service.name, "name", f"other services must look for {own}: names are DNS labels"
         )
-    found = [_inner(scope, service, own, ports)]
-    found += [_inner(scope, service, name, ports) for name in _aliases(scope, service)]
-    published = _published(scope, service)
+    found = [_make_cluster_service(scope, service, own, ports)]
+    found += [
+        _make_cluster_service(scope, service, name, ports)
+        for name in _claim_aliases(scope, service)
+    ]
+    published = _list_published_ports(scope, service)
     if published:
-        found.append(_outer(scope, service, f"{own}-published", published))
+        found.append(_make_published_service(scope, service, f"{own}-published", published))
     return found
 
 
-def _inner(scope: Scope, service: Service, name: str, ports: list[tuple[int, str]]) -> Manifest:
+def _make_cluster_service(
+    scope: KubernetesScope, service: ComposeService, name: str, ports: list[tuple[int, str]]
+) -> Manifest:
     headless = not ports or bool(service.deploy and service.deploy.endpoint_mode == "dnsrr")
     entries = [
-        {"name": port_name(*each), "port": each[0], "targetPort": each[0], "protocol": each[1]}
+        {"name": name_port(*each), "port": each[0], "targetPort": each[0], "protocol": each[1]}
         for each in ports
     ]
     address = {"clusterIP": "None"} if headless else {"type": "ClusterIP"}
-    spec = filled({**address, "selector": scope.selector(service), "ports": entries})
-    return _service(scope, service, name, spec)
+    spec = drop_empty({**address, "selector": scope.selector(service), "ports": entries})
+    return _make_service(scope, service, name, spec)
 
 
-def _outer(scope: Scope, service: Service, name: str, ports: list[Manifest]) -> Manifest:
+def _make_published_service(
+    scope: KubernetesScope, service: ComposeService, name: str, ports: list[Manifest]
+) -> Manifest:
     spec = {"type": scope.service_type, "selector": scope.selector(service), "ports": ports}
-    return _service(scope, service, name, spec)
+    return _make_service(scope, service, name, spec)
 
 
-def _service(scope: Scope, service: Service, name: str, spec: Manifest) -> Manifest:
+def _make_service(
+    scope: KubernetesScope, service: ComposeService, name: str, spec: Manifest
+) -> Manifest:
     metadata = scope.metadata(name, service)
     return {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}
 
 
-def _aliases(scope: Scope, service: Service) -> list[str]:
+def _claim_aliases(scope: KubernetesScope, service: ComposeService) -> list[str]:
+    """Return the service's aliases that are free DNS labels, mark them taken, report the rest."""
     wanted = [alias for each in service.networks.values() if each for alias in each.aliases]
     wanted += [service.container_name] if service.container_name else []
     taken = {scope.services.of(name) for name in scope.project.services}
@@ -90,7 +101,7 @@ def _aliases(scope: Scope, service: Service) -> list[str]:
     for alias in dict.fromkeys(wanted):
         if alias == service.name or alias in found:
             continue
-        if dns_label(alias) != alias or alias in taken or alias in scope.aliases:
+        if make_dns_label(alias) != alias or alias in taken or alias in scope.aliases:
             scope.report.dropped(
                 service.name, f"networks.aliases.{alias}", "taken, or not a DNS label"
             )
@@ -100,7 +111,7 @@ def _aliases(scope: Scope, service: Service) -> list[str]:
     return found
 
 
-def _published(scope: Scope, service: Service) -> list[Manifest]:
+def _list_published_ports(scope: KubernetesScope, service: ComposeService) -> list[Manifest]:
     found: dict[tuple[int, str], Manifest] = {}
     for port in service.ports:
         if port.mode == "host":
@@ -115,13 +126,13 @@ def _published(scope: Scope, service: Service) -> list[Manifest]:
             continue
         if port.host_ip not in {"", "0.0.0.0", "::"}:
             scope.report.dropped(service.name, f"{key}.host_ip", "the cluster picks the address")
-        entry = _entry(scope, service, port)
+        entry = _convert_port(scope, service, port)
         found.setdefault((entry["port"], entry["protocol"]), entry)
     return list(found.values())
 
 
-def _entry(scope: Scope, service: Service, port: Port) -> Manifest:
-    target, protocol = _key(port)
+def _convert_port(scope: KubernetesScope, service: ComposeService, port: ServicePort) -> Manifest:
+    target, protocol = _get_port_key(port)
     first = int(port.published.partition("-")[0] or target)
     key = f"ports.{target}.published"
     if "-" in port.published:
@@ -129,7 +140,7 @@ def _entry(scope: Scope, service: Service, port: Port) -> Manifest:
     if not port.published:
         scope.report.changed(service.name, key, f"any port becomes {target}")
     entry: Manifest = {
-        "name": port_name(first, protocol),
+        "name": name_port(first, protocol),
         "port": first,
         "targetPort": target,
         "protocol": protocol,

@@ -1,11 +1,11 @@
-"""Where pods may run: platform and deploy.placement -> nodeSelector, affinity, spreading."""
+"""Platform and deploy.placement -> nodeSelector, affinity and topology spread of pods."""
 
 import re
 
-from sampan.compose.convert.kubernetes_scope import Manifest, Scope
+from sampan.compose.convert.kubernetes_scope import KubernetesScope, Manifest
 from sampan.compose.convert.names import is_label_key, is_label_value
-from sampan.compose.convert.report import filled
-from sampan.compose.model.model import Service
+from sampan.compose.convert.report import drop_empty
+from sampan.compose.model.model import ComposeService
 
 _CONSTRAINT = re.compile(r"^\s*([\w./-]+)\s*(==|!=)\s*(.*?)\s*$")
 _KEYS = {
@@ -17,7 +17,7 @@ _NODE_LABEL = "node.labels."
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
-def placement(scope: Scope, service: Service) -> Manifest:
+def convert_placement(scope: KubernetesScope, service: ComposeService) -> Manifest:
     wanted: dict[str, str] = {}
     system, _, rest = service.platform.partition("/")
     if rest:
@@ -27,7 +27,7 @@ def placement(scope: Scope, service: Service) -> Manifest:
     unwanted = []
     for text in service.deploy.placement.constraints if service.deploy else ():
         match = _CONSTRAINT.match(text)
-        key = _label(match[1]) if match else ""
+        key = _convert_label(match[1]) if match else ""
         if match is None or not key or not is_label_value(match[3]):
             scope.report.dropped(
                 service.name, "deploy.placement.constraints", f"no equivalent of {text}"
@@ -40,30 +40,30 @@ def placement(scope: Scope, service: Service) -> Manifest:
     if unwanted:
         terms = {"nodeSelectorTerms": [{"matchExpressions": unwanted}]}
         affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}
-    return filled(
+    return drop_empty(
         {
             "nodeSelector": wanted,
             "affinity": affinity,
-            "topologySpreadConstraints": _spread(scope, service),
+            "topologySpreadConstraints": _convert_spread(scope, service),
         }
     )
 
 
-def _label(text: str) -> str:
+def _convert_label(text: str) -> str:
     if text.startswith(_NODE_LABEL):
         key = text.removeprefix(_NODE_LABEL)
         return key if is_label_key(key) else ""
     return _KEYS.get(text, "")
 
 
-def _spread(scope: Scope, service: Service) -> list[Manifest]:
+def _convert_spread(scope: KubernetesScope, service: ComposeService) -> list[Manifest]:
     if service.deploy is None:
         return []
     found = []
     for preference in service.deploy.placement.preferences:
-        key = _label(preference.spread)
+        key = _convert_label(preference.spread)
         if key:
-            found.append(_skew(scope, service, key, "ScheduleAnyway"))
+            found.append(_make_spread_constraint(scope, service, key, "ScheduleAnyway"))
         else:
             scope.report.dropped(
                 service.name, "deploy.placement.preferences", f"no label {preference.spread}"
@@ -75,7 +75,9 @@ def _spread(scope: Scope, service: Service) -> list[Manifest]:
     return found
 
 
-def _skew(scope: Scope, service: Service, key: str, otherwise: str) -> Manifest:
+def _make_spread_constraint(
+    scope: KubernetesScope, service: ComposeService, key: str, otherwise: str
+) -> Manifest:
     return {
         "maxSkew": 1,
         "topologyKey": key,

@@ -1,8 +1,8 @@
 """User, capabilities, profiles and namespaces of a service -> security contexts."""
 
 from sampan.compose.convert.kubernetes_scope import Manifest
-from sampan.compose.convert.report import Report, filled
-from sampan.compose.model.model import Service
+from sampan.compose.convert.report import ConversionReport, drop_empty
+from sampan.compose.model.model import ComposeService
 
 HANDLED = frozenset(
     (
@@ -21,12 +21,12 @@ HANDLED = frozenset(
 )
 
 
-def of_container(service: Service, report: Report) -> Manifest:
-    found = _options(service, report) | _user(service, report)
+def make_container_context(service: ComposeService, report: ConversionReport) -> Manifest:
+    found = _convert_options(service, report) | _convert_user(service, report)
     added = [each.removeprefix("CAP_") for each in service.cap_add]
     dropped = [each.removeprefix("CAP_") for each in service.cap_drop]
-    capabilities = filled({"add": added, "drop": dropped})
-    return found | filled(
+    capabilities = drop_empty({"add": added, "drop": dropped})
+    return found | drop_empty(
         {
             "capabilities": capabilities,
             "privileged": service.privileged or None,
@@ -35,7 +35,7 @@ def of_container(service: Service, report: Report) -> Manifest:
     )
 
 
-def _user(service: Service, report: Report) -> Manifest:
+def _convert_user(service: ComposeService, report: ConversionReport) -> Manifest:
     user, _, group = service.user.partition(":")
     found: Manifest = {}
     for key, text in (("runAsUser", user), ("runAsGroup", group)):
@@ -46,8 +46,8 @@ def _user(service: Service, report: Report) -> Manifest:
     return found
 
 
-def _volume_group(service: Service) -> int | None:
-    """A new volume is root's: whoever isn't writes to it as a member of its group."""
+def _choose_fs_group(service: ComposeService) -> int | None:
+    """Return the group through which a non-root user may write to new volumes, or None."""
     user, _, group = service.user.partition(":")
     if int(user if user.isdecimal() else 0) == 0 or not any(
         mount.type == "volume" for mount in service.volumes
@@ -56,7 +56,7 @@ def _volume_group(service: Service) -> int | None:
     return int(group if group.isdecimal() else user)
 
 
-def _options(service: Service, report: Report) -> Manifest:
+def _convert_options(service: ComposeService, report: ConversionReport) -> Manifest:
     found: Manifest = {}
     for text in service.security_opt:
         name, _, value = text.replace("=", ":", 1).partition(":")
@@ -80,8 +80,8 @@ def _options(service: Service, report: Report) -> Manifest:
     return found
 
 
-def of_pod(service: Service, report: Report) -> Manifest:
-    """The pod's namespaces and its security context."""
+def convert_pod_security(service: ComposeService, report: ConversionReport) -> Manifest:
+    """Return the pod's host namespaces and its security context."""
     groups = [int(each) for each in service.group_add if each.isdecimal()]
     for each in service.group_add:
         if not each.isdecimal():
@@ -100,6 +100,6 @@ def of_pod(service: Service, report: Report) -> Manifest:
             report.dropped(service.name, key, f"no namespace {value}: pods share none")
     if service.userns_mode and service.userns_mode != "host":
         report.dropped(service.name, "userns_mode", f"no user namespace {service.userns_mode}")
-    owner = _volume_group(service)
-    context = filled({"fsGroup": owner, "supplementalGroups": groups, "sysctls": sysctls})
-    return found | filled({"securityContext": context})
+    owner = _choose_fs_group(service)
+    context = drop_empty({"fsGroup": owner, "supplementalGroups": groups, "sysctls": sysctls})
+    return found | drop_empty({"securityContext": context})

@@ -10,14 +10,14 @@ other binds         hostPath
 config, secret      ConfigMap, Secret
 """
 
-from sampan.compose.convert.kubernetes_files import CONTENT, LARGEST, Files, target
-from sampan.compose.convert.kubernetes_scope import Manifest, Scope
-from sampan.compose.convert.names import Names
-from sampan.compose.convert.quantities import memory
-from sampan.compose.convert.report import filled
-from sampan.compose.convert.settings import lost_mount_settings, tmpfs_options
+from sampan.compose.convert.kubernetes_files import CONTENT, LARGEST, FileManifests, get_mount_path
+from sampan.compose.convert.kubernetes_scope import KubernetesScope, Manifest
+from sampan.compose.convert.names import UniqueLabels
+from sampan.compose.convert.quantities import format_memory
+from sampan.compose.convert.report import drop_empty
+from sampan.compose.convert.settings import parse_tmpfs, report_mount_settings
 from sampan.compose.model.attributes import FileReference, VolumeMount
-from sampan.compose.model.model import Service, Volume
+from sampan.compose.model.model import ComposeService, ComposeVolume
 from sampan.compose.model.scalars import Bytes
 from sampan.errors import InvalidArgument
 
@@ -32,77 +32,82 @@ ONCE, MANY = "ReadWriteOnce", "ReadWriteMany"
 class PodVolumes:
     """Volumes and mounts of one pod."""
 
-    def __init__(self, scope: Scope, files: Files, service: Service) -> None:
+    def __init__(
+        self, scope: KubernetesScope, files: FileManifests, service: ComposeService
+    ) -> None:
         self._scope = scope
         self._files = files
         self._service = service
-        self._names = Names()
+        self._names = UniqueLabels()
         self._volumes: dict[str, Manifest] = {}
         self.mounts: list[Manifest] = []
         for mount in service.volumes:
-            lost_mount_settings(service, mount, scope.report)
-            self._mount(mount)
+            report_mount_settings(service, mount, scope.report)
+            self._add_mount(mount)
         for text in service.tmpfs:
-            self._tmpfs(text)
+            self._add_tmpfs(text)
         if service.shm_size:
-            self._memory("shm_size", SHARED_MEMORY, int(service.shm_size))
+            self._add_memory("shm_size", SHARED_MEMORY, int(service.shm_size))
         for kind in CONTENT:
             for one in getattr(service, kind):
-                self._file(kind, one)
+                self._add_file(kind, one)
 
     @property
     def volumes(self) -> list[Manifest]:
         return [{"name": name, **each} for name, each in self._volumes.items()]
 
-    def _dropped(self, key: str, reason: str) -> None:
+    def _report_dropped(self, key: str, reason: str) -> None:
         self._scope.report.dropped(self._service.name, key, reason)
 
-    def _changed(self, key: str, reason: str) -> None:
+    def _report_changed(self, key: str, reason: str) -> None:
         self._scope.report.changed(self._service.name, key, reason)
 
     def _add(self, seed: str, volume: Manifest, path: str, **mount: object) -> None:
+        """Add a volume, named after `seed`, and its mount at `path`; report an unusable path."""
         if any(each["mountPath"] == path for each in self.mounts):
-            self._dropped(f"volumes.{path}", "mounted twice at the same path")
+            self._report_dropped(f"volumes.{path}", "mounted twice at the same path")
             return
         if not path.startswith("/") or ":" in path:
-            self._dropped(f"volumes.{path}", "no absolute path, or one with a colon")
+            self._report_dropped(f"volumes.{path}", "no absolute path, or one with a colon")
             return
         name = self._names.of(seed)
         self._volumes[name] = volume
-        self.mounts.append(filled({"name": name, "mountPath": path, **mount}))
+        self.mounts.append(drop_empty({"name": name, "mountPath": path, **mount}))
 
-    def _mount(self, mount: VolumeMount) -> None:
+    def _add_mount(self, mount: VolumeMount) -> None:
         key = f"volumes.{mount.target}"
         match mount.type:
             case "volume" if mount.source:
-                self._named(mount)
+                self._add_claim(mount)
             case "volume":
                 self._add(f"anonymous-{mount.target}", {"emptyDir": {}}, mount.target)
             case "tmpfs":
-                self._memory(
+                self._add_memory(
                     f"tmpfs-{mount.target}",
                     mount.target,
                     int(mount.tmpfs.size) if mount.tmpfs else 0,
                 )
             case "bind":
-                self._bind(mount)
+                self._add_bind(mount)
             case "image":
                 image = {"reference": mount.source, "pullPolicy": "IfNotPresent"}
                 path = mount.image.subpath if mount.image else ""
                 self._add(f"image-{mount.target}", {"image": image}, mount.target, subPath=path)
             case _:
-                self._dropped(key, f"no mounts of type {mount.type}")
+                self._report_dropped(key, f"no mounts of type {mount.type}")
 
-    def _named(self, mount: VolumeMount) -> None:
-        """In a folder of the claim: new file systems have a `lost+found`, and databases want an
-        empty place. Claims that others have made stay as they are."""
+    def _add_claim(self, mount: VolumeMount) -> None:
+        """Mount a named volume's claim; a folder in it, unless the claim is external.
+
+        New file systems have a `lost+found`, and databases want an empty directory.
+        """
         options = mount.volume
         folders = [options.subpath] if options and options.subpath else []
         if not (self._scope.volumes_at_root or self._scope.project.volumes[mount.source].external):
             folders.insert(0, FOLDER)
         if not (options and options.nocopy):
             reason = "an empty claim isn't filled with the image's files"
-            self._changed(f"volumes.{mount.target}", reason)
+            self._report_changed(f"volumes.{mount.target}", reason)
         self._add(
             f"volume-{mount.source}",
             {"persistentVolumeClaim": {"claimName": self._scope.claims.of(mount.source)}},
@@ -111,23 +116,25 @@ class PodVolumes:
             subPath="/".join(folders),
         )
 
-    def _bind(self, mount: VolumeMount) -> None:
+    def _add_bind(self, mount: VolumeMount) -> None:
         key = f"volumes.{mount.target}"
         folder = f"{self._scope.project.working_dir}/"
         content = self._scope.source.read(mount.source) if mount.source.startswith(folder) else None
         if content is not None and len(content) <= LARGEST:
             name, item = self._files.mounted(self._service, mount.source, content)
-            self._changed(key, f"the file's present content, read-only, as the ConfigMap {name}")
+            self._report_changed(
+                key, f"the file's present content, read-only, as the ConfigMap {name}"
+            )
             volume = {"configMap": {"name": name}}
             self._add(f"file-{mount.target}", volume, mount.target, subPath=item, readOnly=True)
             return
         options = mount.bind
-        self._changed(key, f"hostPath: {mount.source} must be there on every node")
+        self._report_changed(key, f"hostPath: {mount.source} must be there on every node")
         way = options.propagation if options else ""
         if options and options.selinux:
-            self._dropped(f"{key}.bind.selinux", "no relabelling of host paths")
+            self._report_dropped(f"{key}.bind.selinux", "no relabelling of host paths")
         if way and way not in PROPAGATION:
-            self._dropped(f"{key}.bind.propagation", f"no propagation {way}")
+            self._report_dropped(f"{key}.bind.propagation", f"no propagation {way}")
         self._add(
             f"host-{mount.target}",
             {"hostPath": {"path": mount.source}},  # no type: nobody knows if it's a folder
@@ -136,36 +143,38 @@ class PodVolumes:
             mountPropagation=PROPAGATION.get(way, ""),
         )
 
-    def _tmpfs(self, text: str) -> None:
-        path, options = tmpfs_options(text)
+    def _add_tmpfs(self, text: str) -> None:
+        path, options = parse_tmpfs(text)
         size = 0
         try:
             size = int(Bytes.read(options.pop("size", "0")))
         except InvalidArgument:
-            self._dropped(f"tmpfs.{path}.size", "a share of the memory can't be named")
+            self._report_dropped(f"tmpfs.{path}.size", "a share of the memory can't be named")
         for name in options:
-            self._dropped(f"tmpfs.{path}.{name}", "no mount options for memory volumes")
-        self._memory(f"tmpfs-{path}", path, size)
+            self._report_dropped(f"tmpfs.{path}.{name}", "no mount options for memory volumes")
+        self._add_memory(f"tmpfs-{path}", path, size)
 
-    def _memory(self, seed: str, path: str, size_bytes: int) -> None:
-        limit = memory(size_bytes) if size_bytes > 0 else ""
-        self._add(seed, {"emptyDir": filled({"medium": "Memory", "sizeLimit": limit})}, path)
+    def _add_memory(self, seed: str, path: str, size_bytes: int) -> None:
+        limit = format_memory(size_bytes) if size_bytes > 0 else ""
+        self._add(seed, {"emptyDir": drop_empty({"medium": "Memory", "sizeLimit": limit})}, path)
 
-    def _file(self, kind: str, one: FileReference) -> None:
+    def _add_file(self, kind: str, one: FileReference) -> None:
         name, item = self._files.reference(kind, self._service, one)
-        path = target(kind, one)
+        path = get_mount_path(kind, one)
         if one.uid or one.gid:
-            self._dropped(f"{kind}.{one.source}.uid", "files belong to root; fsGroup may help")
+            self._report_dropped(
+                f"{kind}.{one.source}.uid", "files belong to root; fsGroup may help"
+            )
         mode = int(one.mode) if one.mode is not None else None
         items = [{"key": item, "path": item}]
         by_name = {"name": name} if kind == "configs" else {"secretName": name}
         place = "configMap" if kind == "configs" else "secret"
-        volume = {place: filled({**by_name, "items": items, "defaultMode": mode})}
+        volume = {place: drop_empty({**by_name, "items": items, "defaultMode": mode})}
         self._add(f"{kind[:-1]}-{path}", volume, path, subPath=item, readOnly=True)
 
 
-def pods_of(scope: Scope, key: str) -> int:
-    """How many pods mount a named volume (two for one on every node)."""
+def count_pods(scope: KubernetesScope, key: str) -> int:
+    """Return how many pods mount a named volume; a global service counts as two."""
     found = 0
     for service in scope.project.services.values():
         if any(each.type == "volume" and each.source == key for each in service.volumes):
@@ -174,13 +183,13 @@ def pods_of(scope: Scope, key: str) -> int:
     return found
 
 
-def alone(scope: Scope, service: Service) -> bool:
-    """Whether it has a claim that the pod of a new version couldn't have at the same time."""
+def has_exclusive_claim(scope: KubernetesScope, service: ComposeService) -> bool:
+    """Return whether the service has a claim that old and new pod can't mount at once."""
     named = [each.source for each in service.volumes if each.type == "volume" and each.source]
-    return any(pods_of(scope, key) <= 1 for key in named)
+    return any(count_pods(scope, key) <= 1 for key in named)
 
 
-def claims(scope: Scope) -> list[Manifest]:
+def make_claims(scope: KubernetesScope) -> list[Manifest]:
     found = []
     for key, volume in scope.project.volumes.items():
         name = scope.claims.of(key)
@@ -189,17 +198,17 @@ def claims(scope: Scope) -> list[Manifest]:
                 "", f"volumes.{key}.external", f"the PersistentVolumeClaim {name} must exist"
             )
             continue
-        found.append(_claim(scope, key, volume, name))
+        found.append(_make_claim(scope, key, volume, name))
     return found
 
 
-def _claim(scope: Scope, key: str, volume: Volume, name: str) -> Manifest:
+def _make_claim(scope: KubernetesScope, key: str, volume: ComposeVolume, name: str) -> Manifest:
     where = f"volumes.{key}"
     if volume.driver not in {"", "local"}:
         scope.report.dropped("", f"{where}.driver", "choose a storage class for the claim instead")
     if volume.driver_opts:
         scope.report.dropped("", f"{where}.driver_opts", "set them in a storage class")
-    mode = ONCE if pods_of(scope, key) <= 1 else MANY
+    mode = ONCE if count_pods(scope, key) <= 1 else MANY
     if mode == MANY:
         scope.report.changed(
             "", where, "several pods mount it: the storage class must know ReadWriteMany"
@@ -208,6 +217,6 @@ def _claim(scope: Scope, key: str, volume: Volume, name: str) -> Manifest:
     return {
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
-        "metadata": scope.metadata(name) | filled({"annotations": dict(volume.labels)}),
+        "metadata": scope.metadata(name) | drop_empty({"annotations": dict(volume.labels)}),
         "spec": {"accessModes": [mode], "resources": {"requests": {"storage": CLAIM_SIZE}}},
     }

@@ -8,17 +8,17 @@ everything else                             Deployment; Recreate when it has a c
 """
 
 from sampan.compose.convert import kubernetes_security as security
-from sampan.compose.convert.kubernetes_container import container, init_containers
-from sampan.compose.convert.kubernetes_files import Files
-from sampan.compose.convert.kubernetes_placement import placement
-from sampan.compose.convert.kubernetes_scope import Manifest, Scope
-from sampan.compose.convert.kubernetes_volumes import PodVolumes, alone
-from sampan.compose.convert.names import dns_label, is_label_key, is_label_value
-from sampan.compose.convert.quantities import whole_seconds
-from sampan.compose.convert.report import Report, filled
-from sampan.compose.convert.settings import restart, runs_to_the_end
+from sampan.compose.convert.kubernetes_container import convert_container, convert_pre_start
+from sampan.compose.convert.kubernetes_files import FileManifests
+from sampan.compose.convert.kubernetes_placement import convert_placement
+from sampan.compose.convert.kubernetes_scope import KubernetesScope, Manifest
+from sampan.compose.convert.kubernetes_volumes import PodVolumes, has_exclusive_claim
+from sampan.compose.convert.names import is_label_key, is_label_value, make_dns_label
+from sampan.compose.convert.quantities import to_whole_seconds
+from sampan.compose.convert.report import ConversionReport, drop_empty
+from sampan.compose.convert.settings import is_job, read_restart
 from sampan.compose.model.attributes import UpdateConfig
-from sampan.compose.model.model import Service
+from sampan.compose.model.model import ComposeService
 
 _API = {"Deployment": "apps/v1", "DaemonSet": "apps/v1", "Job": "batch/v1"}
 _DEFAULT_BACKOFF = 6
@@ -32,24 +32,32 @@ _POLICY_REASONS = {
 }
 
 
-def workload(scope: Scope, files: Files, service: Service) -> Manifest:
-    kind = _kind(scope, service)
+def make_workload(
+    scope: KubernetesScope, files: FileManifests, service: ComposeService
+) -> Manifest:
+    kind = _choose_kind(scope, service)
     name = scope.services.of(service.name)
-    labels, annotations = _labels(scope.report, service, "deploy.labels", _deploy_labels(service))
+    labels, annotations = _split_labels(
+        scope.report, service, "deploy.labels", _get_deploy_labels(service)
+    )
     metadata = scope.metadata(name, service)
     metadata["labels"] = labels | metadata["labels"]
-    metadata |= filled({"annotations": annotations})
-    spec = _job(scope, service) if kind == "Job" else _lasting(scope, service, kind)
-    spec["template"] = _template(scope, files, service, kind)
+    metadata |= drop_empty({"annotations": annotations})
+    spec = (
+        _make_job_spec(scope, service)
+        if kind == "Job"
+        else _make_controller_spec(scope, service, kind)
+    )
+    spec["template"] = _make_template(scope, files, service, kind)
     return {"apiVersion": _API[kind], "kind": kind, "metadata": metadata, "spec": spec}
 
 
-def _kind(scope: Scope, service: Service) -> str:
-    if runs_to_the_end(scope.project, service):
+def _choose_kind(scope: KubernetesScope, service: ComposeService) -> str:
+    if is_job(scope.project, service):
         if service.deploy and service.deploy.mode == "global-job":
             scope.report.dropped(service.name, "deploy.mode", "a Job doesn't run on every node")
         return "Job"
-    policy = restart(service)
+    policy = read_restart(service)
     if policy.stated and policy.condition != "any":
         scope.report.dropped(
             service.name, "restart", f"{policy.condition}: pods that stay up always restart"
@@ -57,14 +65,14 @@ def _kind(scope: Scope, service: Service) -> str:
     return "DaemonSet" if service.deploy and service.deploy.mode == "global" else "Deployment"
 
 
-def _deploy_labels(service: Service) -> dict[str, str]:
+def _get_deploy_labels(service: ComposeService) -> dict[str, str]:
     return dict(service.deploy.labels) if service.deploy else {}
 
 
-def _labels(
-    report: Report, service: Service, key: str, given: dict[str, str]
+def _split_labels(
+    report: ConversionReport, service: ComposeService, key: str, given: dict[str, str]
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """Labels where they fit; what doesn't becomes an annotation."""
+    """Split Compose labels into valid labels and annotations; report invalid keys."""
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}
     for name, text in given.items():
@@ -78,8 +86,8 @@ def _labels(
     return labels, annotations
 
 
-def _job(scope: Scope, service: Service) -> Manifest:
-    policy = restart(service)
+def _make_job_spec(scope: KubernetesScope, service: ComposeService) -> Manifest:
+    policy = read_restart(service)
     attempts = policy.attempts if policy.attempts is not None else _DEFAULT_BACKOFF
     count = service.replicas
     found: Manifest = {"backoffLimit": 0 if policy.condition == "no" else attempts}
@@ -88,14 +96,15 @@ def _job(scope: Scope, service: Service) -> Manifest:
     return found
 
 
-def _lasting(scope: Scope, service: Service, kind: str) -> Manifest:
+def _make_controller_spec(scope: KubernetesScope, service: ComposeService, kind: str) -> Manifest:
+    """Return the replicas, selector and update strategy of a Deployment or DaemonSet."""
     found: Manifest = {} if kind == "DaemonSet" else {"replicas": service.replicas}
     found["selector"] = {"matchLabels": scope.selector(service)}
     update = service.deploy.update_config if service.deploy else None
-    _lost(scope.report, service, update)
+    _report_lost_policies(scope.report, service, update)
     if update is not None and update.delay:
-        found["minReadySeconds"] = whole_seconds(update.delay)
-    if kind == "Deployment" and alone(scope, service):
+        found["minReadySeconds"] = to_whole_seconds(update.delay)
+    if kind == "Deployment" and has_exclusive_claim(scope, service):
         found["strategy"] = {"type": "Recreate"}
         if update is not None:
             scope.report.dropped(
@@ -103,12 +112,12 @@ def _lasting(scope: Scope, service: Service, kind: str) -> Manifest:
             )
     elif update is not None:
         place = "strategy" if kind == "Deployment" else "updateStrategy"
-        found[place] = {"type": "RollingUpdate", "rollingUpdate": _steps(update)}
+        found[place] = {"type": "RollingUpdate", "rollingUpdate": _convert_rolling_update(update)}
     return found
 
 
-def _steps(update: UpdateConfig) -> Manifest:
-    """Swarm's defaults: one at a time, the old one stops first; parallelism 0: all at once."""
+def _convert_rolling_update(update: UpdateConfig) -> Manifest:
+    """Return maxSurge and maxUnavailable: one pod by default, all for parallelism 0."""
     parallel = 1 if update.parallelism is None else update.parallelism
     count: int | str = parallel or "100%"
     if update.order == "start-first":
@@ -116,7 +125,9 @@ def _steps(update: UpdateConfig) -> Manifest:
     return {"maxSurge": 0, "maxUnavailable": count}
 
 
-def _lost(report: Report, service: Service, update: UpdateConfig | None) -> None:
+def _report_lost_policies(
+    report: ConversionReport, service: ComposeService, update: UpdateConfig | None
+) -> None:
     report.fields(service.name, "deploy.update_config", update, _UPDATE_REASONS)
     if update is not None and update.failure_action not in {"", "pause"}:
         report.dropped(
@@ -136,50 +147,56 @@ def _lost(report: Report, service: Service, update: UpdateConfig | None) -> None
         )
 
 
-def _template(scope: Scope, files: Files, service: Service, kind: str) -> Manifest:
-    labels, annotations = _labels(scope.report, service, "labels", dict(service.labels))
+def _make_template(
+    scope: KubernetesScope, files: FileManifests, service: ComposeService, kind: str
+) -> Manifest:
+    labels, annotations = _split_labels(scope.report, service, "labels", dict(service.labels))
     for name, text in service.annotations.items():
         if is_label_key(name):
             annotations[name] = text
         else:
             scope.report.dropped(service.name, f"annotations.{name}", "no name of an annotation")
-    metadata = {"labels": labels | scope.selector(service)} | filled({"annotations": annotations})
-    return {"metadata": metadata, "spec": _pod(scope, files, service, kind)}
+    metadata = {"labels": labels | scope.selector(service)} | drop_empty(
+        {"annotations": annotations}
+    )
+    return {"metadata": metadata, "spec": _make_pod(scope, files, service, kind)}
 
 
-def _pod(scope: Scope, files: Files, service: Service, kind: str) -> Manifest:
+def _make_pod(
+    scope: KubernetesScope, files: FileManifests, service: ComposeService, kind: str
+) -> Manifest:
     volumes = PodVolumes(scope, files, service)
     name = scope.services.of(service.name)
     grace = service.stop_grace_period
-    found: Manifest = filled({"initContainers": init_containers(scope, service, name)})
-    found["containers"] = [container(scope, files, service, volumes.mounts)]
+    found: Manifest = drop_empty({"initContainers": convert_pre_start(scope, service, name)})
+    found["containers"] = [convert_container(scope, files, service, volumes.mounts)]
     # variables like WEB_PORT for every Service would get in the way of the application's own
     found["enableServiceLinks"] = False
-    found |= filled({"volumes": volumes.volumes, **_names(scope.report, service)})
-    found |= security.of_pod(service, scope.report)
-    found |= placement(scope, service)
+    found |= drop_empty({"volumes": volumes.volumes, **_convert_dns(scope.report, service)})
+    found |= security.convert_pod_security(service, scope.report)
+    found |= convert_placement(scope, service)
     if kind == "Job":
-        ends = restart(service).condition == "no" or not restart(service).stated
+        ends = read_restart(service).condition == "no" or not read_restart(service).stated
         found["restartPolicy"] = "Never" if ends else "OnFailure"
     if grace is not None:
-        found["terminationGracePeriodSeconds"] = whole_seconds(grace, least=0)
+        found["terminationGracePeriodSeconds"] = to_whole_seconds(grace, least=0)
     if service.network_mode == "host":
         found |= {"hostNetwork": True, "dnsPolicy": "ClusterFirstWithHostNet"}
-    return found | filled({"runtimeClassName": _runtime(scope.report, service)})
+    return found | drop_empty({"runtimeClassName": _convert_runtime(scope.report, service)})
 
 
-def _runtime(report: Report, service: Service) -> str:
+def _convert_runtime(report: ConversionReport, service: ComposeService) -> str:
     if not service.runtime:
         return ""
-    name = dns_label(service.runtime)
+    name = make_dns_label(service.runtime)
     report.changed(service.name, "runtime", f"the RuntimeClass {name} must exist")
     return name
 
 
-def _names(report: Report, service: Service) -> Manifest:
-    """Host name, name servers and hosts besides those of the cluster."""
+def _convert_dns(report: ConversionReport, service: ComposeService) -> Manifest:
+    """Return the pod's host name, host aliases and DNS settings."""
     hostname = service.hostname
-    if hostname and dns_label(hostname) != hostname:
+    if hostname and make_dns_label(hostname) != hostname:
         report.dropped(service.name, "hostname", "not a DNS label")
         hostname = ""
     hosts: dict[str, list[str]] = {}
@@ -197,5 +214,5 @@ def _names(report: Report, service: Service) -> Manifest:
     return {
         "hostname": hostname,
         "hostAliases": [{"ip": ip, "hostnames": names} for ip, names in hosts.items()],
-        "dnsConfig": filled({**config, "options": options}),
+        "dnsConfig": drop_empty({**config, "options": options}),
     }

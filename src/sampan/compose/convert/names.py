@@ -1,7 +1,7 @@
-"""Names and texts that Kubernetes takes: DNS labels, label keys, file and variable names.
+"""Names and texts that Kubernetes accepts: DNS labels, label keys, file and variable names.
 
-Services are found by their name, so that one that isn't a DNS label (RFC 1035: Service objects
-begin with a letter) changes what others must look for; who asks for a name reports that.
+Services are found by name. A name that isn't a DNS label (RFC 1035: it must begin with a letter)
+changes what other services must look for, which the caller reports.
 """
 
 import re
@@ -15,25 +15,25 @@ _FILE = re.compile(r"^[-._a-zA-Z0-9]{1,253}$")
 _VARIABLE = re.compile(r"^[-._a-zA-Z][-._a-zA-Z0-9]*$")
 
 
-def dns_label(text: str) -> str:
-    """`text` as a DNS label; its own when it is one already (and not too long)."""
+def make_dns_label(text: str) -> str:
+    """Return `text` as a DNS label, unchanged if it is one and short enough."""
     label = _NOT_DNS.sub("-", text.lower()).strip("-")
     if not label[:1].isalpha():
         label = f"x-{label}".rstrip("-")
     return label[:ROOM].rstrip("-")
 
 
-class Names:
-    """Hands out labels, the same for the same key, never one for two keys."""
+class UniqueLabels:
+    """A source of DNS labels: the same for the same key, never one for two keys."""
 
     def __init__(self) -> None:
         self._given: dict[str, str] = {}
 
     def of(self, text: str, key: str = "") -> str:
-        """The label for `key` (the text itself by default), made from `text`."""
+        """Return the label for `key` (by default the text itself), made from `text`."""
         key = key or text
         if key not in self._given:
-            base, label, count = dns_label(text), dns_label(text), 1
+            base, label, count = make_dns_label(text), make_dns_label(text), 1
             while label in self._given.values():
                 count += 1
                 label = f"{base}-{count}"
@@ -53,7 +53,7 @@ def is_label_value(text: str) -> bool:
 
 
 def is_file_key(text: str) -> bool:
-    """May be a key of a ConfigMap or Secret."""
+    """Return whether the text may be a key of a ConfigMap or Secret."""
     return bool(_FILE.match(text)) and text not in {".", ".."}
 
 
@@ -61,12 +61,12 @@ def is_variable(text: str) -> bool:
     return bool(_VARIABLE.match(text)) and not text.startswith("..") and text != "."
 
 
-def file_key(text: str) -> str:
-    """A key for the file called `text`."""
+def make_file_key(text: str) -> str:
+    """Return a valid ConfigMap key for the file called `text`."""
     name = re.sub(r"[^-._a-zA-Z0-9]+", "-", text)[-200:].strip(".")
     return name or "file"
 
 
-def literal(text: str) -> str:
-    """`text` where Kubernetes would expand `$(NAME)` and take `$$` for a dollar sign."""
+def escape_dollars(text: str) -> str:
+    """Double the dollar signs if Kubernetes would expand `$(NAME)` or `$$` in the text."""
     return text.replace("$", "$$") if "$(" in text or "$$" in text else text

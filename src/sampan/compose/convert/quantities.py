@@ -6,23 +6,23 @@ MIB = 1 << 20
 _SUFFIXES = ((1 << 30, "Gi"), (1 << 20, "Mi"), (1 << 10, "Ki"))
 
 
-def memory(size_bytes: int) -> str:
-    """A Kubernetes quantity."""
+def format_memory(size_bytes: int) -> str:
+    """Format a size as a Kubernetes quantity, such as "64Mi"."""
     for step, suffix in _SUFFIXES:
         if size_bytes % step == 0:
             return f"{size_bytes // step}{suffix}"
     return str(size_bytes)
 
 
-def cpu(fraction: float) -> str:
-    """A Kubernetes quantity: whole processors or thousandths, at least one."""
+def format_cpu(fraction: float) -> str:
+    """Format CPUs as a Kubernetes quantity: whole ones or thousandths, at least "1m"."""
     thousandths = max(1, round(fraction * 1000))
     return f"{thousandths}m" if thousandths % 1000 else str(thousandths // 1000)
 
 
-def mebibytes(size_bytes: int) -> int:
+def to_mebibytes(size_bytes: int) -> int:
     return max(1, math.ceil(size_bytes / MIB))
 
 
-def whole_seconds(duration_ns: int, least: int = 1) -> int:
+def to_whole_seconds(duration_ns: int, least: int = 1) -> int:
     return max(least, math.ceil(duration_ns / 1_000_000_000))

@@ -1,18 +1,18 @@
-"""What a conversion couldn't say in the other language.
+"""The report of what a conversion couldn't express, and the text of the output.
 
     dropped   the manifests don't have it: the application may behave differently
     changed   they have it in another form, or somebody must do something first
 
-Each entry names the service (empty: the project), the key as it stands in the Compose file and
-the reason. `rest` is what keeps the converters honest: a service key that no converter claims to
-have handled is reported, so that nothing is lost silently, keys of tomorrow included.
+Each entry names the service (empty: the project), the key as it stands in the Compose file, and the
+reason. `rest` reports every service key that no converter has handled, so that nothing is lost
+silently, future keys included.
 """
 
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from sampan.compose.model.encode import to_json, to_yaml
-from sampan.compose.model.model import Project, Service
+from sampan.compose.model.model import ComposeService, Project
 from sampan.lib.records import Record, defaults
 
 DROPPED, CHANGED = "dropped", "changed"
@@ -24,41 +24,40 @@ UNSEEN = frozenset(
 )
 
 
-class Entry(Record, frozen=True):
+class ReportEntry(Record, frozen=True):
     service: str
     key: str
     kind: str
     reason: str
 
 
-class Source(Record, frozen=True, kw_only=True):
-    """What is converted: a project whose services still tell what came from their env files.
-
-    `from_env_files` has, by service, the variables that only its env files set.
-    """
+class ConversionSource(Record, frozen=True, kw_only=True):
+    """A project to convert; `from_env_files` has, by service, variables set only in env files."""
 
     project: Project
     from_env_files: Mapping[str, Mapping[str, str]] = {}
     read: Read
 
 
-class Report:
+class ConversionReport:
     """Entries in the order in which they were found, each once."""
 
     def __init__(self) -> None:
-        self._entries: dict[tuple[str, str, str], Entry] = {}
+        self._entries: dict[tuple[str, str, str], ReportEntry] = {}
 
     def dropped(self, service: str, key: str, reason: str) -> None:
-        self._add(Entry(service, key, DROPPED, reason))
+        """Record that the manifests lack a key of the Compose file."""
+        self._add(ReportEntry(service, key, DROPPED, reason))
 
     def changed(self, service: str, key: str, reason: str) -> None:
-        self._add(Entry(service, key, CHANGED, reason))
+        """Record that the manifests have a key in another form."""
+        self._add(ReportEntry(service, key, CHANGED, reason))
 
-    def _add(self, entry: Entry) -> None:
+    def _add(self, entry: ReportEntry) -> None:
         self._entries.setdefault((entry.service, entry.key, entry.reason), entry)
 
     @property
-    def entries(self) -> list[Entry]:
+    def entries(self) -> list[ReportEntry]:
         return list(self._entries.values())
 
     @property
@@ -66,7 +65,7 @@ class Report:
         return any(entry.kind == DROPPED for entry in self._entries.values())
 
     def lines(self) -> list[str]:
-        """One line each, whatever the Compose file has in its names."""
+        """Return one line for each entry, with unprintable characters replaced."""
         texts = (
             f"{each.kind}: {each.service or '(project)'}: {each.key}: {each.reason}"
             for each in self.entries
@@ -74,31 +73,36 @@ class Report:
         return ["".join(sign if sign.isprintable() else " " for sign in text) for text in texts]
 
     def plain(self) -> list[dict[str, str]]:
+        """Return the entries as dicts, for JSON."""
         return [
             {"service": e.service, "key": e.key, "kind": e.kind, "reason": e.reason}
             for e in self.entries
         ]
 
     def rest(
-        self, service: Service, handled: Iterable[str], reasons: Mapping[str, str], other: str
+        self,
+        service: ComposeService,
+        handled: Iterable[str],
+        reasons: Mapping[str, str],
+        other: str,
     ) -> None:
-        """Drops every key that is set and that nobody handled."""
+        """Report as dropped every key that the service sets and that isn't in `handled`."""
         known = UNSEEN | set(handled)
-        for key, default in defaults(Service):
+        for key, default in defaults(ComposeService):
             if key not in known and getattr(service, key) != default:
                 self.dropped(service.name, key, reasons.get(key, other))
 
     def fields(
         self, service: str, key: str, record: Record | None, reasons: Mapping[str, str]
     ) -> None:
-        """Drops the fields of `record` named in `reasons` that are set."""
+        """Report as dropped the fields of `record` that are set and named in `reasons`."""
         for name, reason in reasons.items():
             if record is not None and getattr(record, name) != record.__defaults__[name]:
                 self.dropped(service, f"{key}.{name}", reason)
 
 
-def filled(tree: Mapping[str, Any]) -> dict[str, Any]:
-    """Without the keys that hold nothing: None and what is empty; 0 and False stay."""
+def drop_empty(tree: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the mapping without None and empty values; 0 and False stay."""
     return {
         key: value
         for key, value in tree.items()
@@ -106,22 +110,22 @@ def filled(tree: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def comments(report: Report) -> str:
+def format_comments(report: ConversionReport) -> str:
     return "".join(f"# {line}\n" for line in report.lines())
 
 
-def documents(manifests: list[dict[str, Any]], report: Report) -> str:
-    """All in one, to be applied as it is."""
-    return comments(report) + "---\n".join(to_yaml(each) for each in manifests)
+def format_documents(manifests: list[dict[str, Any]], report: ConversionReport) -> str:
+    """Return all manifests as one YAML stream, with the report as comments above."""
+    return format_comments(report) + "---\n".join(to_yaml(each) for each in manifests)
 
 
-def files(manifests: list[dict[str, Any]]) -> dict[str, str]:
-    """By name: `web-deployment.yaml`."""
+def format_files(manifests: list[dict[str, Any]]) -> dict[str, str]:
+    """Return each manifest's YAML under a file name such as `web-deployment.yaml`."""
     return {
         f"{each['metadata']['name']}-{each['kind'].lower()}.yaml": to_yaml(each)
         for each in manifests
     }
 
 
-def task_definition(definition: dict[str, Any]) -> str:
+def format_task_definition(definition: dict[str, Any]) -> str:
     return to_json(definition) + "\n"

@@ -1,18 +1,18 @@
-"""What several keys of a service say together, in one place for every converter.
+"""Settings that several keys of a service decide together, for every converter.
 
-Compose has two ways to say most limits (`mem_limit` and `deploy.resources.limits.memory`); the
-loader checked that they don't contradict, and `deploy` counts first here.
+Compose has two ways to state most limits (`mem_limit` and `deploy.resources.limits.memory`). The
+loader has checked that they agree, and `deploy` counts first here.
 """
 
-from sampan.compose.convert.report import Report
+from sampan.compose.convert.report import ConversionReport
 from sampan.compose.model.attributes import (
-    DeviceRequest,
+    DeployResources,
     Healthcheck,
-    Resource,
-    Resources,
+    RequestedDevices,
+    ResourceAmounts,
     VolumeMount,
 )
-from sampan.compose.model.model import Project, Service
+from sampan.compose.model.model import ComposeService, Project
 from sampan.lib.records import Record
 
 LIMIT_KEYS = frozenset(("cpus", "cpu_period", "cpu_quota", "mem_limit", "mem_reservation", "gpus"))
@@ -24,8 +24,8 @@ START_INTERVAL_NS = 5 * SECOND_NS
 RETRIES = 3
 
 
-class Limits(Record, frozen=True, kw_only=True):
-    """0: none."""
+class ServiceLimits(Record, frozen=True, kw_only=True):
+    """A service's limits and reservations; 0 means none."""
 
     cpus: float = 0.0
     memory_bytes: int = 0
@@ -35,16 +35,16 @@ class Limits(Record, frozen=True, kw_only=True):
 
 
 class Restart(Record, frozen=True, kw_only=True):
-    """`condition`: no, any or on-failure; `stated` is false when the file doesn't say."""
+    """A restart policy: `condition` is no, any or on-failure; `stated` is false by default."""
 
     condition: str = "any"
     attempts: int | None = None
     stated: bool = False
 
 
-def limits(service: Service, report: Report) -> Limits:
-    given = service.deploy.resources if service.deploy else Resources()
-    ceiling, floor = given.limits or Resource(), given.reservations or Resource()
+def read_limits(service: ComposeService, report: ConversionReport) -> ServiceLimits:
+    given = service.deploy.resources if service.deploy else DeployResources()
+    ceiling, floor = given.limits or ResourceAmounts(), given.reservations or ResourceAmounts()
     quota = service.cpu_quota / (service.cpu_period or 100_000) if service.cpu_quota > 0 else 0.0
     for name, each in (("limits", ceiling), ("reservations", floor)):
         key = f"deploy.resources.{name}"
@@ -54,16 +54,16 @@ def limits(service: Service, report: Report) -> Limits:
             report.dropped(service.name, f"{key}.generic_resources", "known to Swarm only")
     devices = [("deploy.resources.reservations.devices", each) for each in floor.devices]
     devices += [("gpus", each) for each in service.gpus]
-    return Limits(
+    return ServiceLimits(
         cpus=float(ceiling.cpus or service.cpus or quota),
         memory_bytes=int(ceiling.memory or service.mem_limit),
         reserved_cpus=float(floor.cpus),
         reserved_bytes=int(floor.memory or service.mem_reservation),
-        gpus=sum(_gpus(service.name, key, each, report) for key, each in devices),
+        gpus=sum(_count_gpus(service.name, key, each, report) for key, each in devices),
     )
 
 
-def _gpus(service: str, key: str, request: DeviceRequest, report: Report) -> int:
+def _count_gpus(service: str, key: str, request: RequestedDevices, report: ConversionReport) -> int:
     if key != "gpus" and "gpu" not in request.capabilities:
         report.dropped(service, key, f"no device of the kind {', '.join(request.capabilities)}")
         return 0
@@ -75,7 +75,7 @@ def _gpus(service: str, key: str, request: DeviceRequest, report: Report) -> int
     return max(request.count, 1)
 
 
-def restart(service: Service) -> Restart:
+def read_restart(service: ComposeService) -> Restart:
     policy = service.deploy.restart_policy if service.deploy else None
     if policy is not None and policy.condition:
         condition = "no" if policy.condition == "none" else policy.condition
@@ -87,8 +87,8 @@ def restart(service: Service) -> Restart:
     return Restart(stated=bool(name))
 
 
-def runs_to_the_end(project: Project, service: Service) -> bool:
-    """Whether it's a piece of work rather than something that stays up."""
+def is_job(project: Project, service: ComposeService) -> bool:
+    """Return whether the service does one piece of work and ends, instead of staying up."""
     if service.deploy and service.deploy.mode.endswith("-job"):
         return True
     awaited = any(
@@ -96,13 +96,13 @@ def runs_to_the_end(project: Project, service: Service) -> bool:
         and how.condition == "service_completed_successfully"
         for other in project.services.values()
     )
-    policy = restart(service)
+    policy = read_restart(service)
     alone = not service.ports and not service.expose
     return awaited or (policy.stated and policy.condition == "no" and alone)
 
 
-def health_test(service: Service, report: Report) -> Healthcheck | None:
-    """The health check when there is one that can be run elsewhere."""
+def find_health_check(service: ComposeService, report: ConversionReport) -> Healthcheck | None:
+    """Return the service's health check if the file has its command, else None."""
     check = service.healthcheck
     if check is None or check.disable or check.test[:1] == ("NONE",):
         return None
@@ -114,16 +114,18 @@ def health_test(service: Service, report: Report) -> Healthcheck | None:
     return check if check.test[0] in TEST_WORDS and len(check.test) > 1 else None
 
 
-def lost_mount_settings(service: Service, mount: VolumeMount, report: Report) -> None:
-    """What a single mount may be given and no other orchestrator has."""
+def report_mount_settings(
+    service: ComposeService, mount: VolumeMount, report: ConversionReport
+) -> None:
+    """Report the options of a mount that no other orchestrator has."""
     key = f"volumes.{mount.target}"
     report.fields(service.name, f"{key}.volume", mount.volume, {"labels": "label the volume"})
     report.fields(service.name, f"{key}.tmpfs", mount.tmpfs, {"mode": "no mode of the mount point"})
     report.fields(service.name, f"{key}.bind", mount.bind, {"recursive": "always recursive"})
 
 
-def tmpfs_options(text: str) -> tuple[str, dict[str, str]]:
-    """`/run:size=64m,ro` -> the path, and options by name."""
+def parse_tmpfs(text: str) -> tuple[str, dict[str, str]]:
+    """Split `/run:size=64m,ro` into the path and the options by name."""
     path, _, options = text.partition(":")
     pairs = (each.partition("=") for each in options.split(",") if each)
     return path, {name: value for name, _, value in pairs}

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from sampan.compose.load.failures import BadKey, Path
-from sampan.compose.load.rules import Rules, children, go_text
+from sampan.compose.load.rules import PathRules, format_scalar, list_children
 from sampan.compose.model.volume_spec import BadVolume, parse_volume
 from sampan.lib.portspec import BadPort, parse_published
 
@@ -22,30 +22,33 @@ __all__ = ["BadPort", "parse_ports"]
 
 
 class Canonical:
+    """One conversion of a tree to long syntax, with its warnings."""
+
     def __init__(self, *, lenient: bool = False) -> None:
         self.lenient = lenient
         self.port_count = 0
         self.warnings: list[str] = []
 
     def tree(self, value: Any, path: Path = ()) -> Any:
-        """`value` in long syntax, changed in place where it can be; raises BadKey."""
+        """Return `value` in long syntax, changing it in place where possible. Raises BadKey."""
         step, deeper = _STEPS.look(path)
         if step is not None:
             return step(value, path, self)
         return self.below(value, path) if deeper else value
 
     def below(self, value: Any, path: Path) -> Any:
-        for key, text, child in children(value):
+        """Convert the children of a mapping or list in place, and return it."""
+        for key, text, child in list_children(value):
             value[key] = self.tree(child, (*path, text))
         return value
 
 
-def _deeper(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_children(value: Any, path: Path, run: Canonical) -> Any:
     return run.below(value, path)
 
 
-def _wrapped(key: str) -> Step:
-    """Text is the value of `key`."""
+def _wrap_text(key: str) -> Step:
+    """Return a step that turns a text into the mapping `{key: text}`."""
 
     def step(value: Any, path: Path, run: Canonical) -> Any:
         return {key: value} if isinstance(value, str) else run.below(value, path)
@@ -53,19 +56,19 @@ def _wrapped(key: str) -> Step:
     return step
 
 
-def _list(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_list(value: Any, path: Path, run: Canonical) -> Any:
     return [value] if isinstance(value, str) else value
 
 
-def _text(value: Any, path: Path, run: Canonical) -> Any:
-    return value if isinstance(value, str) else go_text(value)
+def _expand_text(value: Any, path: Path, run: Canonical) -> Any:
+    return value if isinstance(value, str) else format_scalar(value)
 
 
-def _keys(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_keys(value: Any, path: Path, run: Canonical) -> Any:
     return dict.fromkeys(value) if isinstance(value, list) else value
 
 
-def _key_values(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_key_values(value: Any, path: Path, run: Canonical) -> Any:
     if not isinstance(value, list):
         return value
     found = {}
@@ -79,18 +82,18 @@ def _key_values(value: Any, path: Path, run: Canonical) -> Any:
     return found
 
 
-def _depends_on(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_depends_on(value: Any, path: Path, run: Canonical) -> Any:
     if isinstance(value, list):
         value = {name: {} for name in value}
     for name, dependency in (value or {}).items():
         if not isinstance(dependency, dict):
-            raise BadKey((*path, name), f"unsupported value {go_text(dependency)}")
+            raise BadKey((*path, name), f"unsupported value {format_scalar(dependency)}")
         dependency.setdefault("condition", "service_started")
         dependency.setdefault("required", True)
     return value
 
 
-def _env_file(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_env_file(value: Any, path: Path, run: Canonical) -> Any:
     found = []
     for entry in [value] if isinstance(value, str | dict) else value or ():
         long = {"path": entry} if isinstance(entry, str) else entry
@@ -99,11 +102,11 @@ def _env_file(value: Any, path: Path, run: Canonical) -> Any:
     return found
 
 
-def _gpus(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_gpus(value: Any, path: Path, run: Canonical) -> Any:
     return [{"count": "all"}] if isinstance(value, str) else run.below(value, path)
 
 
-def _volume(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_volume(value: Any, path: Path, run: Canonical) -> Any:
     if not isinstance(value, str):
         return value
     try:
@@ -116,7 +119,7 @@ def _volume(value: Any, path: Path, run: Canonical) -> Any:
     return found
 
 
-def _device(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_device(value: Any, path: Path, run: Canonical) -> Any:
     if not isinstance(value, str):
         return value
     parts = value.split(":")
@@ -129,14 +132,14 @@ def _device(value: Any, path: Path, run: Canonical) -> Any:
     return {"source": source, "target": target or source, "permissions": permissions}
 
 
-def _ports(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_ports(value: Any, path: Path, run: Canonical) -> Any:
     found: list[Any] = []
     for index, entry in enumerate(value or ()):
         if isinstance(entry, dict):
             found.append(entry)
             continue
         try:
-            ports = parse_ports(go_text(entry))
+            ports = parse_ports(format_scalar(entry))
         except BadPort as error:
             if run.lenient:
                 return value
@@ -149,7 +152,7 @@ def _ports(value: Any, path: Path, run: Canonical) -> Any:
     return found
 
 
-def _ssh(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_ssh(value: Any, path: Path, run: Canonical) -> Any:
     if not isinstance(value, list):
         return value
     found: dict[str, Any] = {}
@@ -161,8 +164,8 @@ def _ssh(value: Any, path: Path, run: Canonical) -> Any:
     return found
 
 
-def _external(value: Any, path: Path, run: Canonical) -> Any:
-    """`external: {name: x}` is the old spelling of `external: true` with `name: x`."""
+def _expand_external(value: Any, path: Path, run: Canonical) -> Any:
+    """Turn the old `external: {name: x}` into `external: true` with `name: x`."""
     if not isinstance(value, dict):
         return value
     run.below(value, path)
@@ -179,41 +182,41 @@ def _external(value: Any, path: Path, run: Canonical) -> Any:
     return value
 
 
-_STEPS: Rules[Step] = Rules(
+_STEPS: PathRules[Step] = PathRules(
     {
-        "services.*": _deeper,
-        "services.*.build": _wrapped("context"),
-        "services.*.build.secrets.*": _wrapped("source"),
-        "services.*.build.provenance": _text,
-        "services.*.build.sbom": _text,
-        "services.*.build.additional_contexts": _key_values,
-        "services.*.build.ssh": _ssh,
-        "services.*.depends_on": _depends_on,
-        "services.*.env_file": _env_file,
-        "services.*.label_file": _list,
-        "services.*.extends": _wrapped("service"),
-        "services.*.gpus": _gpus,
-        "services.*.networks": _keys,
-        "services.*.models": _keys,
-        "services.*.volumes.*": _volume,
-        "services.*.dns": _list,
-        "services.*.devices.*": _device,
-        "services.*.secrets.*": _wrapped("source"),
-        "services.*.configs.*": _wrapped("source"),
-        "services.*.ports": _ports,
-        "services.*.develop.watch.*.ignore": _list,
-        "services.*.develop.watch.*.include": _list,
-        "volumes.*": _external,
-        "networks.*": _external,
-        "secrets.*": _external,
-        "configs.*": _external,
-        "include.*": _wrapped("path"),
+        "services.*": _expand_children,
+        "services.*.build": _wrap_text("context"),
+        "services.*.build.secrets.*": _wrap_text("source"),
+        "services.*.build.provenance": _expand_text,
+        "services.*.build.sbom": _expand_text,
+        "services.*.build.additional_contexts": _expand_key_values,
+        "services.*.build.ssh": _expand_ssh,
+        "services.*.depends_on": _expand_depends_on,
+        "services.*.env_file": _expand_env_file,
+        "services.*.label_file": _expand_list,
+        "services.*.extends": _wrap_text("service"),
+        "services.*.gpus": _expand_gpus,
+        "services.*.networks": _expand_keys,
+        "services.*.models": _expand_keys,
+        "services.*.volumes.*": _expand_volume,
+        "services.*.dns": _expand_list,
+        "services.*.devices.*": _expand_device,
+        "services.*.secrets.*": _wrap_text("source"),
+        "services.*.configs.*": _wrap_text("source"),
+        "services.*.ports": _expand_ports,
+        "services.*.develop.watch.*.ignore": _expand_list,
+        "services.*.develop.watch.*.include": _expand_list,
+        "volumes.*": _expand_external,
+        "networks.*": _expand_external,
+        "secrets.*": _expand_external,
+        "configs.*": _expand_external,
+        "include.*": _wrap_text("path"),
     }
 )
 
 
 def drop_empty(tree: dict[str, Any]) -> None:
-    """Empty entries of `dns` come from variables that aren't set."""
+    """Remove the empty entries of `dns`, which come from variables that aren't set."""
     services = tree.get("services")
     for service in services.values() if isinstance(services, dict) else ():
         if isinstance(service, dict) and isinstance(service.get("dns"), list):
@@ -221,46 +224,49 @@ def drop_empty(tree: dict[str, Any]) -> None:
 
 
 def set_defaults(value: Any, path: Path = ()) -> None:
+    """Add, in place, the defaults that Docker Compose writes for builds, secrets, ports,
+    devices.
+    """
     step, deeper = _DEFAULTS.look(path)
     if step is not None:
         if isinstance(value, dict):
             step(value)
         return
-    for _, text, child in children(value) if deeper else ():
+    for _, text, child in list_children(value) if deeper else ():
         set_defaults(child, (*path, text))
 
 
-def _default_build(value: dict[str, Any]) -> None:
+def _set_default_build(value: dict[str, Any]) -> None:
     value.setdefault("context", ".")
 
 
-def _default_secret(value: dict[str, Any]) -> None:
+def _set_default_secret(value: dict[str, Any]) -> None:
     value.setdefault("target", f"/run/secrets/{value.get('source')}")
 
 
-def _default_port(value: dict[str, Any]) -> None:
+def _set_default_port(value: dict[str, Any]) -> None:
     value.setdefault("protocol", "tcp")
     value.setdefault("mode", "ingress")
 
 
-def _default_device(value: dict[str, Any]) -> None:
+def _set_default_device(value: dict[str, Any]) -> None:
     if "count" not in value and "device_ids" not in value:
         value["count"] = "all"
 
 
-_DEFAULTS: Rules[Callable[[dict[str, Any]], None]] = Rules(
+_DEFAULTS: PathRules[Callable[[dict[str, Any]], None]] = PathRules(
     {
-        "services.*.build": _default_build,
-        "services.*.secrets.*": _default_secret,
-        "services.*.ports.*": _default_port,
-        "services.*.deploy.resources.reservations.devices.*": _default_device,
-        "services.*.gpus.*": _default_device,
+        "services.*.build": _set_default_build,
+        "services.*.secrets.*": _set_default_secret,
+        "services.*.ports.*": _set_default_port,
+        "services.*.deploy.resources.reservations.devices.*": _set_default_device,
+        "services.*.gpus.*": _set_default_device,
     }
 )
 
 
 def parse_ports(spec: str) -> list[dict[str, Any]]:
-    """The long syntax of `spec`, in the order of the container ports' text; raises BadPort."""
+    """Return a short port entry in long syntax, sorted by the targets' text. Raises BadPort."""
     found = []
     for each in parse_published(spec):
         port: dict[str, Any] = {

@@ -1,23 +1,23 @@
-"""What a canonical tree must satisfy beyond its schema: keys that exclude or need each other."""
+"""Checks of a canonical tree beyond its schema: keys that exclude or need each other."""
 
 from collections.abc import Callable
 from typing import Any
 
 from sampan.compose.load.failures import BadKey, Path
-from sampan.compose.load.rules import Rules, children
+from sampan.compose.load.rules import PathRules, list_children
 
 
 def check_tree(value: Any, path: Path = ()) -> None:
-    """Raises BadKey for the first fault."""
+    """Raise BadKey for the first keys in the tree that exclude or need each other."""
     step, deeper = _CHECKS.look(path)
     if step is not None:
         step(value, path)
         return
-    for _, text, child in children(value) if deeper else ():
+    for _, text, child in list_children(value) if deeper else ():
         check_tree(child, (*path, text))
 
 
-def _volume(value: Any, path: Path) -> None:
+def _check_volume(value: Any, path: Path) -> None:
     if not isinstance(value, dict) or value.get("external") is not True:
         return
     for key in value:
@@ -25,7 +25,7 @@ def _volume(value: Any, path: Path) -> None:
             raise BadKey(path, f'conflicting parameters "external" and "{key}" specified')
 
 
-def _content(*keys: str) -> Callable[[Any, Path], None]:
+def _make_one_of_check(*keys: str) -> Callable[[Any, Path], None]:
     def check(value: Any, path: Path) -> None:
         given = [key for key in keys if key in (value or {})]
         if len(given) > 1:
@@ -36,7 +36,7 @@ def _content(*keys: str) -> Callable[[Any, Path], None]:
     return check
 
 
-def _port(value: Any, path: Path) -> None:
+def _check_port(value: Any, path: Path) -> None:
     address = value.get("host_ip") if isinstance(value, dict) else None
     if address is None:
         return
@@ -48,24 +48,24 @@ def _port(value: Any, path: Path) -> None:
         raise BadKey(path, f"invalid ip address: {address}") from error
 
 
-def _watched(value: Any, path: Path) -> None:
+def _check_watch_path(value: Any, path: Path) -> None:
     if value == "":
         raise BadKey(path, "value can't be blank")
 
 
-def _device(value: Any, path: Path) -> None:
+def _check_device(value: Any, path: Path) -> None:
     if isinstance(value, dict) and "count" in value and "device_ids" in value:
         raise BadKey(path, '"count" and "device_ids" attributes are exclusive')
 
 
-_CHECKS: Rules[Callable[[Any, Path], None]] = Rules(
+_CHECKS: PathRules[Callable[[Any, Path], None]] = PathRules(
     {
-        "volumes.*": _volume,
-        "configs.*": _content("file", "environment", "content"),
-        "secrets.*": _content("file", "environment"),
-        "services.*.ports.*": _port,
-        "services.*.develop.watch.*.path": _watched,
-        "services.*.deploy.resources.reservations.devices.*": _device,
-        "services.*.gpus.*": _device,
+        "volumes.*": _check_volume,
+        "configs.*": _make_one_of_check("file", "environment", "content"),
+        "secrets.*": _make_one_of_check("file", "environment"),
+        "services.*.ports.*": _check_port,
+        "services.*.develop.watch.*.path": _check_watch_path,
+        "services.*.deploy.resources.reservations.devices.*": _check_device,
+        "services.*.gpus.*": _check_device,
     }
 )

@@ -1,12 +1,12 @@
-"""Whether the parts of a project fit together: references, contradictions, cycles.
+"""Checks that the parts of a project fit together: references, contradictions, cycles.
 
-Works on the model; raises BadKey for the first fault, services in the order of their names.
+They work on the model and raise BadKey for the first fault, taking services in the order of names.
 """
 
 from collections.abc import Iterator
 
 from sampan.compose.load.failures import BadKey
-from sampan.compose.model.model import Project, Service
+from sampan.compose.model.model import ComposeService, Project
 
 _TESTS = {"CMD", "CMD-SHELL", "NONE"}
 _WITHOUT_TARGET = {"rebuild", "restart"}
@@ -16,7 +16,7 @@ _INVALID = "invalid compose project"
 def check_project(project: Project) -> None:
     for name in sorted(project.services):
         service = project.services[name]
-        for key, problem in _faults(project, service):
+        for key, problem in _list_faults(project, service):
             raise BadKey(("services", name, *key.split(".")), problem, whole=True)
     for name, secret in project.secrets.items():
         if not (secret.external or secret.file or secret.environment):
@@ -25,19 +25,19 @@ def check_project(project: Project) -> None:
     check_cycles(project)
 
 
-def _faults(project: Project, service: Service) -> Iterator[tuple[str, str]]:
+def _list_faults(project: Project, service: ComposeService) -> Iterator[tuple[str, str]]:
     """Yield the key and the message of each fault of the service."""
     name = service.name
     if service.build is None and not service.image and service.provider is None:
         text = f'service "{name}" has neither an image nor a build context specified'
         yield "image", f"{text}: {_INVALID}"
-    yield from _build_faults(project, service)
+    yield from _list_build_faults(project, service)
     if service.network_mode and service.networks:
         text = f"service {name} declares mutually exclusive `network_mode` and `networks`"
         yield "network_mode", f"{text}: {_INVALID}"
-    yield from _reference_faults(project, service)
-    yield from _limit_faults(service)
-    yield from _count_faults(service)
+    yield from _list_reference_faults(project, service)
+    yield from _list_limit_faults(service)
+    yield from _list_count_faults(service)
     test = service.healthcheck.test if service.healthcheck else ()
     if test and test[0] not in _TESTS:
         text = 'healthcheck.test must start either by "CMD", "CMD-SHELL" or "NONE"'
@@ -46,10 +46,10 @@ def _faults(project: Project, service: Service) -> Iterator[tuple[str, str]]:
         if not rule.target and rule.action not in _WITHOUT_TARGET:
             text = f"services.{name}.develop.watch: target is required for non-rebuild actions"
             yield "develop.watch", f"{text}: {_INVALID}"
-    yield from _mount_faults(service)
+    yield from _list_mount_faults(service)
 
 
-def _build_faults(project: Project, service: Service) -> Iterator[tuple[str, str]]:
+def _list_build_faults(project: Project, service: ComposeService) -> Iterator[tuple[str, str]]:
     build = service.build
     if build is None:
         return
@@ -73,7 +73,7 @@ def _build_faults(project: Project, service: Service) -> Iterator[tuple[str, str
             yield "build.secrets", text
 
 
-def _reference_faults(project: Project, service: Service) -> Iterator[tuple[str, str]]:
+def _list_reference_faults(project: Project, service: ComposeService) -> Iterator[tuple[str, str]]:
     name = service.name
     for other, dependency in service.depends_on.items():
         if other in project.services:
@@ -101,8 +101,8 @@ def _reference_faults(project: Project, service: Service) -> Iterator[tuple[str,
                 yield f"{kind}s", f'service "{name}" refers to undefined {kind} {key}: {_INVALID}'
 
 
-def _limit_faults(service: Service) -> Iterator[tuple[str, str]]:
-    """The old spelling and `deploy`'s may both be there, with one value."""
+def _list_limit_faults(service: ComposeService) -> Iterator[tuple[str, str]]:
+    """Yield the limits that have different values in the service's own key and in `deploy`."""
     if service.deploy is None:
         return
     limits = service.deploy.resources.limits
@@ -123,7 +123,7 @@ def _limit_faults(service: Service) -> Iterator[tuple[str, str]]:
             yield key, f"services.{service.name}: {text}: {_INVALID}"
 
 
-def _count_faults(service: Service) -> Iterator[tuple[str, str]]:
+def _list_count_faults(service: ComposeService) -> Iterator[tuple[str, str]]:
     name = service.name
     replicas = service.deploy.replicas if service.deploy else None
     if service.scale is not None and replicas is not None and service.scale != replicas:
@@ -138,7 +138,7 @@ def _count_faults(service: Service) -> Iterator[tuple[str, str]]:
         yield key, f"services.{key}: {text}: {_INVALID}"
 
 
-def _mount_faults(service: Service) -> Iterator[tuple[str, str]]:
+def _list_mount_faults(service: ComposeService) -> Iterator[tuple[str, str]]:
     seen: dict[str, str] = {}
     places = [("tmpfs", i, entry.partition(":")[0]) for i, entry in enumerate(service.tmpfs)]
     places += [("volumes", i, mount.target) for i, mount in enumerate(service.volumes)]
@@ -150,7 +150,7 @@ def _mount_faults(service: Service) -> Iterator[tuple[str, str]]:
 
 
 def check_cycles(project: Project) -> None:
-    """Raises BadKey naming the services of the first dependency cycle."""
+    """Raise BadKey, naming the services, for the first dependency cycle."""
     done: set[str] = set()
     for start in sorted(project.services):
         trail: list[str] = []
@@ -172,7 +172,7 @@ def _walk(project: Project, name: str, trail: list[str], done: set[str]) -> None
 
 
 def check_names(project: Project) -> None:
-    """No two services may insist on one container name."""
+    """Raise BadKey if two services have the same `container_name`."""
     seen: dict[str, str] = {}
     for name in sorted(project.services):
         wanted = project.services[name].container_name

@@ -13,37 +13,39 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 
 from sampan.compose.load.failures import BadKey, Path
 from sampan.compose.load.interpolate import to_bool
-from sampan.compose.load.rules import go_text
+from sampan.compose.load.rules import format_scalar
 from sampan.compose.load.shellwords import split
 from sampan.compose.model.attributes import (
-    Build,
-    DeviceRequest,
+    BuildSection,
     Healthcheck,
-    Hook,
-    Provider,
-    Record,
+    LifecycleHook,
+    ModelRecord,
+    RequestedDevices,
+    ServiceProvider,
+    ServiceUlimit,
     SshKey,
     StartHook,
-    Ulimit,
 )
-from sampan.compose.model.model import Service
+from sampan.compose.model.model import ComposeService
 from sampan.compose.model.scalars import Bytes, Duration, FileMode, Float32
 from sampan.errors import InvalidArgument
 
 _Reader = Callable[[Any, Path], Any]
 
 
-def decode(kind: type[Record], value: Mapping[str, Any], path: Path, **more: Any) -> Any:
-    """A `kind` from a mapping; `x-` keys become its extensions. Raises BadKey."""
+def decode(kind: type[ModelRecord], value: Mapping[str, Any], path: Path, **more: Any) -> Any:
+    """Make a record of type `kind` from a mapping; `x-` keys become its extensions. Raises
+    BadKey.
+    """
     found: dict[str, Any] = dict(more)
     extensions = {}
-    hints = _hints(kind)  # type: ignore[arg-type]  # mypy: the instances' __hash__
+    hints = _get_field_types(kind)  # type: ignore[arg-type]  # mypy: the instances' __hash__
     for key, item in value.items():
         if key.startswith("x-"):
             extensions[key] = item
             continue
         if key not in hints:
-            if not (kind is Service and key == "extends"):
+            if not (kind is ComposeService and key == "extends"):
                 raise BadKey((*path, key), "is not known here", joint=" ")
             continue
         special = _SPECIAL.get((kind, key))
@@ -62,14 +64,15 @@ def decode(kind: type[Record], value: Mapping[str, Any], path: Path, **more: Any
 
 
 @cache
-def _hints(kind: type[Record]) -> dict[str, Any]:
+def _get_field_types(kind: type[ModelRecord]) -> dict[str, Any]:
     hints = get_type_hints(kind)
     return {name: hints[name] for name in kind.__fields__}
 
 
 def _read(kind: Any, value: Any, path: Path) -> Any:
+    """Convert a value to the field type `kind`."""
     if kind is str or kind is int:  # most values; ranges of ports have them by the thousand
-        return None if value is None else _scalar(kind, value)
+        return None if value is None else _read_scalar(kind, value)
     origin = get_origin(kind)
     if origin in {Union, types.UnionType}:
         wanted = next(each for each in get_args(kind) if each is not type(None))
@@ -79,36 +82,36 @@ def _read(kind: Any, value: Any, path: Path) -> Any:
     if origin is tuple:
         items = value if isinstance(value, list) else [value]
         inner = get_args(kind)[0]
-        return tuple(_item(inner, item, (*path, str(i))) for i, item in enumerate(items))
+        return tuple(_read_item(inner, item, (*path, str(i))) for i, item in enumerate(items))
     if origin is not None:
-        return _mapping(get_args(kind)[1], value, path)
-    if isinstance(kind, type) and issubclass(kind, Record):
-        if kind is Ulimit and not isinstance(value, dict):
-            return Ulimit(single=_number(value))
+        return _read_mapping(get_args(kind)[1], value, path)
+    if isinstance(kind, type) and issubclass(kind, ModelRecord):
+        if kind is ServiceUlimit and not isinstance(value, dict):
+            return ServiceUlimit(single=_read_number(value))
         if not isinstance(value, dict):
-            raise TypeError(f"expected a mapping, got {go_text(value)}")
+            raise TypeError(f"expected a mapping, got {format_scalar(value)}")
         return decode(kind, value, path)
-    return _scalar(kind, value)
+    return _read_scalar(kind, value)
 
 
-def _item(kind: Any, value: Any, path: Path) -> Any:
+def _read_item(kind: Any, value: Any, path: Path) -> Any:
     if kind is str and isinstance(value, int | float):
-        return go_text(value)
+        return format_scalar(value)
     read = _read(kind, value, path)
     return "" if read is None else read
 
 
-def _mapping(kind: Any, value: Any, path: Path) -> dict[str, Any]:
-    """`kind` is the type of the values."""
+def _read_mapping(kind: Any, value: Any, path: Path) -> dict[str, Any]:
+    """Read a mapping, or a list of KEY=VALUE, whose values have the type `kind`."""
     optional = get_origin(kind) in {Union, types.UnionType}
     texts = kind is str or (optional and str in get_args(kind))
     if isinstance(value, list) and texts:
-        return dict(_pair(entry, path, optional=optional) for entry in value)
+        return dict(_read_pair(entry, path, optional=optional) for entry in value)
     if not isinstance(value, dict):
-        raise TypeError(f"expected a mapping, got {go_text(value)}")
+        raise TypeError(f"expected a mapping, got {format_scalar(value)}")
     if texts:
         empty = None if optional else ""
-        return {key: empty if item is None else go_text(item) for key, item in value.items()}
+        return {key: empty if item is None else format_scalar(item) for key, item in value.items()}
     found = {}
     for key, item in value.items():
         read = _read(kind, item, (*path, key))
@@ -117,8 +120,8 @@ def _mapping(kind: Any, value: Any, path: Path) -> dict[str, Any]:
     return found
 
 
-def _pair(entry: Any, path: Path, *, optional: bool) -> tuple[str, str | None]:
-    name, sign, value = go_text(entry).partition("=")
+def _read_pair(entry: Any, path: Path, *, optional: bool) -> tuple[str, str | None]:
+    name, sign, value = format_scalar(entry).partition("=")
     if optional and name[-1:].isspace():
         raise BadKey(
             path, f"environment variable {name} is declared with a trailing space", whole=True
@@ -126,46 +129,46 @@ def _pair(entry: Any, path: Path, *, optional: bool) -> tuple[str, str | None]:
     return name, value if sign else (None if optional else "")
 
 
-def _scalar(kind: Any, value: Any) -> Any:
+def _read_scalar(kind: Any, value: Any) -> Any:
     if kind is Any:
         return value
     if kind in {Bytes, Duration, FileMode, Float32}:
         return kind.read(value)
     if kind is str:
         if isinstance(value, bool | float):
-            raise TypeError(f"expected text, got {go_text(value)}")
+            raise TypeError(f"expected text, got {format_scalar(value)}")
         return str(value)
     if kind is bool:
         if isinstance(value, str):
             return to_bool(value)
         if not isinstance(value, bool):
-            raise TypeError(f"expected true or false, got {go_text(value)}")
+            raise TypeError(f"expected true or false, got {format_scalar(value)}")
         return value
-    return _number(value)
+    return _read_number(value)
 
 
-def _number(value: Any) -> int:
+def _read_number(value: Any) -> int:
     if isinstance(value, bool) or (isinstance(value, float) and not value.is_integer()):
-        raise TypeError(f"expected a whole number, got {go_text(value)}")
+        raise TypeError(f"expected a whole number, got {format_scalar(value)}")
     return int(value)
 
 
-def _command(value: Any, path: Path) -> tuple[str, ...] | None:
+def _read_command(value: Any, path: Path) -> tuple[str, ...] | None:
     if isinstance(value, list):
-        return tuple(go_text(word) for word in value)
+        return tuple(format_scalar(word) for word in value)
     return None if value is None else split(value)
 
 
-def _health_test(value: Any, path: Path) -> tuple[str, ...]:
+def _read_health_test(value: Any, path: Path) -> tuple[str, ...]:
     return tuple(value) if isinstance(value, list) else ("CMD-SHELL", value)
 
 
-def _hosts(value: Any, path: Path) -> dict[str, tuple[str, ...]]:
+def _read_hosts(value: Any, path: Path) -> dict[str, tuple[str, ...]]:
     found: dict[str, tuple[str, ...]] = {}
     if isinstance(value, dict):
         for name, item in value.items():
             items = item if isinstance(item, list) else ["" if item is None else item]
-            found[name] = tuple(go_text(each) for each in items)
+            found[name] = tuple(format_scalar(each) for each in items)
     else:
         for entry in value or ():
             name, sign, rest = entry.partition("=" if "=" in entry else ":")
@@ -176,47 +179,47 @@ def _hosts(value: Any, path: Path) -> dict[str, tuple[str, ...]]:
     for name in found:
         if not name or ":" in name or "=" in name:
             raise BadKey(path, f"bad host name '{name}'", whole=True)
-    return {name: tuple(map(_unbracketed, items)) for name, items in found.items()}
+    return {name: tuple(map(_strip_brackets, items)) for name, items in found.items()}
 
 
-def _unbracketed(address: str) -> str:
+def _strip_brackets(address: str) -> str:
     inside = len(address) > 2 and address.startswith("[") and address.endswith("]")
     return address[1:-1] if inside else address
 
 
-def _ssh(value: Any, path: Path) -> tuple[SshKey, ...]:
+def _read_ssh(value: Any, path: Path) -> tuple[SshKey, ...]:
     return tuple(
-        SshKey(id=name, path="" if place is None else go_text(place))
+        SshKey(id=name, path="" if place is None else format_scalar(place))
         for name, place in value.items()
     )
 
 
-def _device_count(value: Any, path: Path) -> int:
+def _read_device_count(value: Any, path: Path) -> int:
     if isinstance(value, str):
         if value.lower() == "all":
             return -1
         if not value.lstrip("-").isdecimal():
             problem = f"invalid value \"{value}\", the only value allowed is 'all' or a number"
             raise BadKey(path, problem)
-    return _number(value)
+    return _read_number(value)
 
 
-def _repeatable(value: Any, path: Path) -> dict[str, tuple[str, ...]]:
+def _read_repeatable(value: Any, path: Path) -> dict[str, tuple[str, ...]]:
     return {
-        name: tuple(map(go_text, item)) if isinstance(item, list) else (go_text(item),)
+        name: tuple(map(format_scalar, item)) if isinstance(item, list) else (format_scalar(item),)
         for name, item in value.items()
     }
 
 
-_SPECIAL: dict[tuple[type[Record], str], _Reader] = {
-    (Service, "command"): _command,
-    (Service, "entrypoint"): _command,
-    (Hook, "command"): _command,
-    (StartHook, "command"): _command,
-    (Healthcheck, "test"): _health_test,
-    (Service, "extra_hosts"): _hosts,
-    (Build, "extra_hosts"): _hosts,
-    (Build, "ssh"): _ssh,
-    (DeviceRequest, "count"): _device_count,
-    (Provider, "options"): _repeatable,
+_SPECIAL: dict[tuple[type[ModelRecord], str], _Reader] = {
+    (ComposeService, "command"): _read_command,
+    (ComposeService, "entrypoint"): _read_command,
+    (LifecycleHook, "command"): _read_command,
+    (StartHook, "command"): _read_command,
+    (Healthcheck, "test"): _read_health_test,
+    (ComposeService, "extra_hosts"): _read_hosts,
+    (BuildSection, "extra_hosts"): _read_hosts,
+    (BuildSection, "ssh"): _read_ssh,
+    (RequestedDevices, "count"): _read_device_count,
+    (ServiceProvider, "options"): _read_repeatable,
 }

@@ -12,7 +12,13 @@ export NAME=value     the word export is skipped
 import re
 from collections.abc import Mapping
 
-from sampan.compose.load.template import BadTemplate, Lookup, Report, VariableMissing, substitute
+from sampan.compose.load.template import (
+    BadInterpolation,
+    Lookup,
+    Report,
+    RequiredVariableMissing,
+    substitute,
+)
 from sampan.errors import InvalidArgument
 
 _EXPORT = re.compile(r"export[ \t\v\f\r]+")
@@ -43,7 +49,7 @@ class BadLine(InvalidArgument):
         super().__init__(f"line {line}: {problem}")
 
 
-def nothing(name: str) -> str | None:
+def find_nothing(name: str) -> str | None:
     return None
 
 
@@ -51,28 +57,29 @@ def read(
     text: str,
     file: str,
     values: dict[str, str],
-    lookup: Lookup = nothing,
+    lookup: Lookup = find_nothing,
     *,
     form: str = "",
     unset: Report | None = None,
 ) -> None:
-    """Adds what `text` sets to `values`; later lines see earlier ones, `lookup` wins over them.
+    """Add an env file's variables to `values`. Raises BadEnvFile.
 
-    `unset` hears of variables that nobody knows. Raises BadEnvFile.
+    Later lines see earlier ones, and `lookup` wins over them. `unset` is called with each unknown
+    variable.
     """
     if form not in {"", ".env", "raw"}:
         raise InvalidArgument(f'unsupported env_file format "{form}"')
     text = text.removeprefix("\ufeff")
     try:
         if form == "raw":
-            _raw(text, values, lookup)
+            _parse_raw(text, values, lookup)
         else:
             _Parser(text, values, lookup, unset).parse()
-    except (BadLine, BadTemplate, VariableMissing) as error:
+    except (BadLine, BadInterpolation, RequiredVariableMissing) as error:
         raise BadEnvFile(file, error.message) from error
 
 
-def _raw(text: str, values: dict[str, str], lookup: Lookup) -> None:
+def _parse_raw(text: str, values: dict[str, str], lookup: Lookup) -> None:
     for number, line in enumerate(text.splitlines(), 1):
         stripped = line.lstrip()
         if not stripped or stripped.startswith("#"):
@@ -104,25 +111,25 @@ class _Parser:
     def _line(self) -> int:
         return self._text.count("\n", 0, self._at) + 1
 
-    def _see(self, name: str) -> str | None:
+    def _look_up(self, name: str) -> str | None:
         value = self._lookup(name)
         return self._values.get(name) if value is None else value
 
     def parse(self) -> None:
-        while self._to_statement():
+        while self._skip_to_statement():
             export = _EXPORT.match(self._text, self._at)
             if export:
                 self._at = export.end()
-            name, inherited = self._name()
+            name, inherited = self._read_name()
             if inherited:
                 value = self._lookup(name)
                 if value is not None:
                     self._values[name] = value
                 continue
-            self._values[name] = self._value()
+            self._values[name] = self._read_value()
 
-    def _to_statement(self) -> bool:
-        """Skips blank lines and comments; False at the end."""
+    def _skip_to_statement(self) -> bool:
+        """Skip blank lines and comments, and return false at the end of the text."""
         while True:
             rest = self._text[self._at :]
             self._at += len(rest) - len(rest.lstrip())
@@ -133,13 +140,14 @@ class _Parser:
             end = self._text.find("\n", self._at)
             self._at = len(self._text) if end < 0 else end
 
-    def _name(self) -> tuple[str, bool]:
+    def _read_name(self) -> tuple[str, bool]:
+        """Read a variable's name; return it, and whether it stands alone, without a value."""
         text, start = self._text, self._at
         for index in range(start, len(text)):
             sign = text[index]
             if sign in "=:\n":
                 name = text[start:index].rstrip()
-                self._check(name)
+                self._check_name(name)
                 self._at = index + 1
                 return name, sign == "\n"
             if not (sign in _SPACES or sign in _KEY_SIGNS or sign.isalnum()):
@@ -147,28 +155,28 @@ class _Parser:
                 problem = f'unexpected character "{sign}" in variable name "{line}"'
                 raise BadLine(self._line, problem)
         name = text[start:].rstrip()
-        self._check(name)
+        self._check_name(name)
         self._at = len(text)
         return name, True
 
-    def _check(self, name: str) -> None:
+    def _check_name(self, name: str) -> None:
         if " " in name:
             raise BadLine(self._line, "key cannot contain a space")
 
-    def _value(self) -> str:
+    def _read_value(self) -> str:
         text = self._text
         while self._at < len(text) and text[self._at] in _SPACES:
             self._at += 1
         quote = text[self._at : self._at + 1]
         if quote in {"'", '"'} and quote:
-            return self._quoted(quote)
+            return self._read_quoted(quote)
         end = text.find("\n", self._at)
         end = len(text) if end < 0 else end
         value = text[self._at : end].split(" #", 1)[0].rstrip()
         self._at = end
-        return substitute(value, self._see, self._unset)
+        return substitute(value, self._look_up, self._unset)
 
-    def _quoted(self, quote: str) -> str:
+    def _read_quoted(self, quote: str) -> str:
         text, found, escaped = self._text, [], False
         for index in range(self._at + 1, len(text)):
             sign = text[index]
@@ -188,7 +196,7 @@ class _Parser:
                 value = "".join(found)
                 if quote == "'":
                     return value
-                return substitute(_ESCAPE.sub(_unescape, value), self._see, self._unset)
+                return substitute(_ESCAPE.sub(_unescape, value), self._look_up, self._unset)
         raise BadLine(self._line, f"unterminated quoted value {text[self._at :].split(chr(10))[0]}")
 
 
@@ -201,8 +209,8 @@ def _unescape(match: re.Match[str]) -> str:
     return _ESCAPED.get(sign, match[0])
 
 
-def layered(*sources: Mapping[str, str]) -> Lookup:
-    """A lookup that takes the first source that has the name."""
+def chain_lookup(*sources: Mapping[str, str]) -> Lookup:
+    """Return a lookup that takes a name from the first source that has it."""
 
     def look(name: str) -> str | None:
         return next((source[name] for source in sources if name in source), None)

@@ -8,16 +8,16 @@ from pathlib import Path
 
 from sampan.compose.load import dotenv
 from sampan.compose.load.failures import BadKey, FileMissing
-from sampan.compose.load.template import Lookup, Report, unset_warning
+from sampan.compose.load.template import Lookup, Report, format_unset_warning
 from sampan.compose.load.text import read_variables_text
 from sampan.compose.model.attributes import EnvFile
-from sampan.compose.model.model import Service
+from sampan.compose.model.model import ComposeService
 from sampan.errors import InvalidArgument
 from sampan.lib.records import replace
 
 
 def read_env_files(files: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
-    """What the files set; later ones win, `environment` wins in what they refer to."""
+    """Return the files' variables; later files win, and references prefer `environment`."""
     found: dict[str, str] = {}
     for file in files:
         path = Path(file)
@@ -25,12 +25,14 @@ def read_env_files(files: Sequence[str], environment: Mapping[str, str]) -> dict
             raise FileMissing(f"couldn't find env file: {file}")
         if path.is_dir():
             raise InvalidArgument(f"{file} is a directory")
-        dotenv.read(_text(path), file, found, dotenv.layered(environment, found))
+        dotenv.read(_read_text(path), file, found, dotenv.chain_lookup(environment, found))
     return found
 
 
-def with_environment(service: Service, environment: Mapping[str, str], warn: Report) -> Service:
-    """The service with its env files merged into `environment`, and gone."""
+def resolve_environment(
+    service: ComposeService, environment: Mapping[str, str], warn: Report
+) -> ComposeService:
+    """Return the service with its env files merged into `environment`. Raises BadKey."""
     own = {
         name: environment.get(name) if value is None else value
         for name, value in service.environment.items()
@@ -39,7 +41,7 @@ def with_environment(service: Service, environment: Mapping[str, str], warn: Rep
     found = dict(given)
     for file in service.env_file:
         try:
-            _read_env_file(file, found, dotenv.layered(environment, given), warn)
+            _read_env_file(file, found, dotenv.chain_lookup(environment, given), warn)
         except FileMissing as error:
             key = ("services", service.name, "env_file")
             raise BadKey(key, error.message, whole=True) from error
@@ -50,39 +52,39 @@ def _read_env_file(file: EnvFile, found: dict[str, str], lookup: Lookup, warn: R
     path = Path(file.path)
     if not path.exists():
         if file.required:
-            raise FileMissing(_missing("env", file.path))
+            raise FileMissing(_format_missing("env", file.path))
         return
     dotenv.read(
-        _text(path),
+        _read_text(path),
         file.path,
         found,
         lookup,
         form=file.format,
-        unset=lambda name: warn(unset_warning(name)),
+        unset=lambda name: warn(format_unset_warning(name)),
     )
 
 
-def with_labels(service: Service, *, discard: bool) -> Service:
-    """The service with its label files merged below `labels`."""
+def resolve_labels(service: ComposeService, *, discard: bool) -> ComposeService:
+    """Return the service with its label files merged in; its own `labels` win."""
     found: dict[str, str] = {}
     for file in service.label_file:
         path = Path(file)
         if not path.exists():
             key = ("services", service.name, "label_file")
-            raise BadKey(key, _missing("label", file), whole=True)
+            raise BadKey(key, _format_missing("label", file), whole=True)
         values: dict[str, str] = {}
-        dotenv.read(_text(path), file, values, dotenv.layered(found))
+        dotenv.read(_read_text(path), file, values, dotenv.chain_lookup(found))
         found.update(values)
     found.update(service.labels)
     files = () if discard else service.label_file
     return replace(service, labels=found, label_file=files)
 
 
-def _missing(kind: str, path: str) -> str:
+def _format_missing(kind: str, path: str) -> str:
     return f"{kind} file {path} not found: stat {path}: no such file or directory"
 
 
-def _text(path: Path) -> str:
+def _read_text(path: Path) -> str:
     try:
         content = path.read_bytes()
     except OSError as error:

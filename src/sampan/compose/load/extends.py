@@ -16,7 +16,7 @@ Services = dict[str, Any]
 
 
 class Base(Record, frozen=True):
-    """The services of a file and the paths that its tags take away."""
+    """The services of a file, and the paths that its `!reset` and `!override` tags remove."""
 
     file: str
     services: Services
@@ -28,13 +28,13 @@ Trail = tuple[tuple[str, str], ...]
 
 
 def apply_extends(here: Base, load: LoadBase) -> None:
-    """Resolves every `extends` of the file's services, in place; raises BadKey."""
+    """Resolve every `extends` of the file's services, in place. Raises BadKey."""
     for name in list(here.services):
-        here.services[name] = _extended(name, here, load, ((here.file, name),))
+        here.services[name] = _extend_service(name, here, load, ((here.file, name),))
 
 
 def reset(tree: Any, resets: tuple[Path, ...]) -> None:
-    """Takes the paths away from `tree`, whose mappings may lack them."""
+    """Remove the paths from `tree` where it has them."""
     for path in resets:
         place = tree
         for key in path[:-1]:
@@ -43,7 +43,8 @@ def reset(tree: Any, resets: tuple[Path, ...]) -> None:
             place.pop(path[-1], None)
 
 
-def _extended(name: str, here: Base, load: LoadBase, trail: Trail) -> Any:
+def _extend_service(name: str, here: Base, load: LoadBase, trail: Trail) -> Any:
+    """Return the service merged over the one that it extends, recursively."""
     service = here.services.get(name)
     path = ("services", name)
     if service is None:
@@ -52,7 +53,7 @@ def _extended(name: str, here: Base, load: LoadBase, trail: Trail) -> Any:
         raise BadKey(path, f"services.{name} must be a mapping", whole=True)
     if "extends" not in service:
         return service
-    reference, file = _reference(service["extends"], name)
+    reference, file = _parse_reference(service["extends"], name)
     if file is None:
         base = here
         if reference not in base.services:
@@ -71,8 +72,8 @@ def _extended(name: str, here: Base, load: LoadBase, trail: Trail) -> Any:
                 f"not found in {file}"
             )
             raise BadKey((*path, "extends"), problem, whole=True)
-    trail = _step(trail, base.file, reference, path)
-    source = _extended(reference, base, load, trail)
+    trail = _extend_trail(trail, base.file, reference, path)
+    source = _extend_service(reference, base, load, trail)
     if source is None:
         return service
     source = copy.deepcopy(source)
@@ -83,7 +84,7 @@ def _extended(name: str, here: Base, load: LoadBase, trail: Trail) -> Any:
     return merged
 
 
-def _reference(value: Any, name: str) -> tuple[str, str | None]:
+def _parse_reference(value: Any, name: str) -> tuple[str, str | None]:
     if isinstance(value, str):
         return value, None
     if not isinstance(value, dict) or not isinstance(value.get("service"), str):
@@ -92,8 +93,8 @@ def _reference(value: Any, name: str) -> tuple[str, str | None]:
     return value["service"], value.get("file")
 
 
-def _step(trail: Trail, file: str, reference: str, path: Path) -> Trail:
-    """The way so far with one more step; raises BadKey if it comes back to where it was."""
+def _extend_trail(trail: Trail, file: str, reference: str, path: Path) -> Trail:
+    """Return the trail of `extends` with one more step. Raises BadKey for a cycle."""
     here = (file, reference)
     if here in trail:
         lines = ["Circular reference:", f"  {trail[0][1]} in {trail[0][0]}"]

@@ -1,4 +1,4 @@
-"""What is wrong with a Compose file, with where: file, line and key.
+"""The errors in a Compose file, with their file, line and key.
 
 The wording follows Docker Compose, whose users search for its messages; file and line at the end
 are our addition.
@@ -11,12 +11,12 @@ from sampan.errors import InvalidArgument, NotFound
 Path = tuple[str, ...]
 
 
-def dotted(path: Sequence[str]) -> str:
+def join_path(path: Sequence[str]) -> str:
     return ".".join(path)
 
 
 class ComposeError(InvalidArgument):
-    """`file`, `line` (0: unknown) and `key` (dotted, may be empty) say where the fault lies."""
+    """A fault in a Compose file, at `file`, `line` (0: unknown) and the dotted `key` (or "")."""
 
     def __init__(self, message: str, *, file: str = "", line: int = 0, key: str = "") -> None:
         where = f"line {line}" if file in message else f"{file}, line {line}"
@@ -42,11 +42,12 @@ class BadKey(ComposeError):
     """
 
     def __init__(self, path: Path, problem: str, *, joint: str = ": ", whole: bool = False) -> None:
-        self.text = problem if whole or not path else f"{dotted(path)}{joint}{problem}"
-        super().__init__(self.text, key=dotted(path))
+        self.text = problem if whole or not path else f"{join_path(path)}{joint}{problem}"
+        super().__init__(self.text, key=join_path(path))
         self.path = path
 
     def located(self, file: str, line: int, prefix: str = "") -> ComposeError:
+        """Return this error with its file and line."""
         return ComposeError(f"{prefix}{self.text}", file=file, line=line, key=self.key)
 
 

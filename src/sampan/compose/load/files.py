@@ -1,4 +1,4 @@
-"""Which files make a project, where it lives and what it's called, as Docker Compose decides it."""
+"""A project's files, directory and name, decided as by Docker Compose."""
 
 import os.path
 import re
@@ -39,8 +39,8 @@ def refuse_remote(path: str) -> None:
         raise Unsupported(f"{path}: Compose files are read from local files only")
 
 
-class Places(Record, frozen=True):
-    """The outcome: absolute files (or `-`), the project's directory, all variables."""
+class ProjectFiles(Record, frozen=True):
+    """A project's absolute files (or `-`), its directory and all its variables."""
 
     files: tuple[str, ...]
     directory: Path
@@ -49,32 +49,32 @@ class Places(Record, frozen=True):
     warnings: tuple[str, ...]
 
 
-def find_places(
+def find_project_files(
     *,
     files: Sequence[str],
     project_directory: str,
     env_files: Sequence[str],
     environment: Mapping[str, str],
     working_directory: Path,
-) -> Places:
-    """Raises NoComposeFile, FileMissing, Unsupported for files elsewhere."""
+) -> ProjectFiles:
+    """Find a project's files and variables. Raises NoComposeFile, FileMissing, Unsupported."""
     for file in files:
         refuse_remote(file)
-    wanted = _absolute(working_directory, project_directory) if project_directory else None
-    found = tuple(_absolute(working_directory, file) for file in files)
+    wanted = _make_absolute(working_directory, project_directory) if project_directory else None
+    found = tuple(_make_absolute(working_directory, file) for file in files)
     warnings: list[str] = []
 
     def directory() -> Path:
-        return _directory(found, wanted, working_directory)
+        return _choose_directory(found, wanted, working_directory)
 
-    given = _env_files(env_files, environment)
-    paths = [_absolute(working_directory, file) for file in given]
+    given = _list_env_files(env_files, environment)
+    paths = [_make_absolute(working_directory, file) for file in given]
     variables = {"PWD": str(working_directory), **environment}
     add_env_files(variables, paths, directory())
     if not found and "COMPOSE_FILE" in variables:
         separator = variables.get("COMPOSE_PATH_SEPARATOR") or ":"
         names = variables["COMPOSE_FILE"].split(separator)
-        found = tuple(_absolute(working_directory, name) for name in names)
+        found = tuple(_make_absolute(working_directory, name) for name in names)
     if not found:
         found = _search(directory(), warnings)
     if not found:
@@ -83,7 +83,7 @@ def find_places(
     for file in found:
         if file != "-" and not Path(file).exists():
             raise FileMissing(f"open {file}: no such file or directory")
-    return Places(found, directory(), variables, given, tuple(warnings))
+    return ProjectFiles(found, directory(), variables, given, tuple(warnings))
 
 
 def find_variables(
@@ -94,27 +94,29 @@ def find_variables(
     environment: Mapping[str, str],
     working_directory: Path,
 ) -> dict[str, str]:
-    """`environment` and, below it, what env files set: known before there is any project."""
-    wanted = _absolute(working_directory, project_directory) if project_directory else None
-    found = tuple(_absolute(working_directory, file) for file in files)
-    paths = [_absolute(working_directory, file) for file in _env_files(env_files, environment)]
+    """Return `environment` plus what the env files set, without reading a Compose file."""
+    wanted = _make_absolute(working_directory, project_directory) if project_directory else None
+    found = tuple(_make_absolute(working_directory, file) for file in files)
+    paths = [
+        _make_absolute(working_directory, file) for file in _list_env_files(env_files, environment)
+    ]
     variables = dict(environment)
-    add_env_files(variables, paths, _directory(found, wanted, working_directory))
+    add_env_files(variables, paths, _choose_directory(found, wanted, working_directory))
     return variables
 
 
-def _env_files(given: Sequence[str], environment: Mapping[str, str]) -> tuple[str, ...]:
+def _list_env_files(given: Sequence[str], environment: Mapping[str, str]) -> tuple[str, ...]:
     named = environment.get("COMPOSE_ENV_FILES", "").split(",")
     return tuple(given) or tuple(filter(None, named))
 
 
-def _directory(files: Sequence[str], wanted: str | None, working_directory: Path) -> Path:
+def _choose_directory(files: Sequence[str], wanted: str | None, working_directory: Path) -> Path:
     first = next((file for file in files if file != "-"), None)
     return Path(wanted or (str(Path(first).parent) if first else working_directory))
 
 
 def add_env_files(variables: dict[str, str], paths: Sequence[str], directory: Path) -> None:
-    """Adds what `paths`, else the directory's `.env`, set and isn't known yet."""
+    """Add the variables that aren't set yet from `paths`, or else from the directory's `.env`."""
     if not paths and not BOOLEANS.get(variables.get("COMPOSE_DISABLE_ENV_FILE", "")):
         default = directory / ".env"
         paths = [str(default)] if default.is_file() else []
@@ -122,14 +124,15 @@ def add_env_files(variables: dict[str, str], paths: Sequence[str], directory: Pa
         variables.setdefault(name, value)
 
 
-def _absolute(base: Path, name: str) -> str:
-    """`-` is standard input and stays; `..` goes without following links, as in Go."""
+def _make_absolute(base: Path, name: str) -> str:
+    """Return an absolute path, resolving `..` without following links; `-` stays."""
     return name if name == "-" else os.path.normpath(base / name)
 
 
 def _search(start: Path, warnings: list[str]) -> tuple[str, ...]:
+    """Return the nearest Compose file in `start` or above it, with its override file."""
     for folder in (start, *start.parents):
-        main = _named(folder, DEFAULT_FILES)
+        main = _list_existing(folder, DEFAULT_FILES)
         if not main:
             continue
         if len(main) > 1:
@@ -137,7 +140,7 @@ def _search(start: Path, warnings: list[str]) -> tuple[str, ...]:
                 f"Found multiple config files with supported names: {', '.join(main)}",
                 f"Using {main[0]}",
             ]
-        over = _named(folder, OVERRIDE_FILES)
+        over = _list_existing(folder, OVERRIDE_FILES)
         if len(over) > 1:
             warnings += [
                 f"Found multiple override files with supported names: {', '.join(over)}",
@@ -147,15 +150,15 @@ def _search(start: Path, warnings: list[str]) -> tuple[str, ...]:
     return ()
 
 
-def _named(folder: Path, names: Sequence[str]) -> list[str]:
+def _list_existing(folder: Path, names: Sequence[str]) -> list[str]:
     return [str(folder / name) for name in names if (folder / name).exists()]
 
 
-def normalised_name(text: str) -> str:
+def normalise_name(text: str) -> str:
     return re.sub(r"[^a-z0-9_-]", "", text.lower()).lstrip("_-")
 
 
-def checked_name(name: str) -> str:
-    if normalised_name(name) != name:
+def check_name(name: str) -> str:
+    if normalise_name(name) != name:
         raise BadProjectName(name)
     return name

@@ -17,7 +17,7 @@ _KINDS = ("services", "volumes", "networks", "secrets", "configs", "models")
 
 
 class Included(Record, frozen=True):
-    """One entry of `include`: what to load and with which surroundings."""
+    """One entry of `include`: its files, their directory and their variables."""
 
     files: tuple[str, ...]
     directory: FilePath
@@ -34,7 +34,7 @@ def apply_include(
     trail: tuple[str, ...],
     load: LoadModel,
 ) -> None:
-    """Adds what the tree's `include` names and drops the key; `trail` are the files above."""
+    """Replace the tree's `include` by the included objects; `trail` are the including files."""
     entries = tree.pop("include", None)
     if entries is None:
         return
@@ -42,15 +42,15 @@ def apply_include(
         raise BadKey(("include",), "`include` must be a list", whole=True)
     for index, entry in enumerate(entries):
         place = ("include", str(index))
-        included = _included(entry, directory, environment, trail, place)
+        included = _read_entry(entry, directory, environment, trail, place)
         _add(load(included), tree, place)
 
 
-def _texts(value: Any) -> list[str]:
+def _list_texts(value: Any) -> list[str]:
     return [value] if isinstance(value, str) else [str(each) for each in value or ()]
 
 
-def _included(
+def _read_entry(
     entry: Any,
     directory: FilePath,
     environment: Mapping[str, str],
@@ -60,7 +60,7 @@ def _included(
     long = {"path": entry} if isinstance(entry, str) else entry
     if not isinstance(long, dict) or not long.get("path"):
         raise BadKey(place, "missing property 'path'", joint=" ")
-    paths = _texts(long["path"])
+    paths = _list_texts(long["path"])
     for path in paths:
         refuse_remote(path)
     files = [str(directory / path) for path in paths]
@@ -69,7 +69,7 @@ def _included(
         raise BadKey(place, f"include cycle detected:\n{trail[0]}\n include {steps}", whole=True)
     own = directory / long["project_directory"] if long.get("project_directory") else None
     home = own or FilePath(files[0]).parent
-    env_files = [str(directory / each) for each in _texts(long.get("env_file"))]
+    env_files = [str(directory / each) for each in _list_texts(long.get("env_file"))]
     if not env_files and (home / ".env").is_file():
         env_files = [str(home / ".env")]
     for path in files:
@@ -83,6 +83,7 @@ def _included(
 
 
 def _add(source: dict[str, Any], target: dict[str, Any], place: tuple[str, ...]) -> None:
+    """Add an included tree's objects to `target`. Raises BadKey if both define one differently."""
     for kind in _KINDS:
         found = source.get(kind)
         if not found:

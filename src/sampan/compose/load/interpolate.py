@@ -7,17 +7,17 @@ here, so that `replicas: ${N}` passes the schema.
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from sampan.compose.load.failures import BadKey, Path, dotted
-from sampan.compose.load.rules import Rules, children
+from sampan.compose.load.failures import BadKey, Path, join_path
+from sampan.compose.load.rules import PathRules, list_children
 from sampan.compose.load.template import (
-    BadTemplate,
+    BadInterpolation,
     Lookup,
-    Reference,
     Report,
-    VariableMissing,
-    references,
+    RequiredVariableMissing,
+    VariableReference,
+    format_unset_warning,
+    list_references,
     substitute,
-    unset_warning,
 )
 
 _YES = {"y", "yes", "on", "true"}
@@ -70,7 +70,7 @@ _SERVICE_CASTS: dict[str, Callable[[str], Any]] = {
     "volumes.*.read_only": to_bool,
     "volumes.*.volume.nocopy": to_bool,
 }
-_CASTS: Rules[Callable[[str], Any]] = Rules(
+_CASTS: PathRules[Callable[[str], Any]] = PathRules(
     {f"services.*.{key}": cast for key, cast in _SERVICE_CASTS.items()}
     | {
         f"networks.*.{key}": to_bool
@@ -81,7 +81,7 @@ _CASTS: Rules[Callable[[str], Any]] = Rules(
 
 
 def interpolate(tree: Any, lookup: Lookup, warn: Report, path: Path = ()) -> Any:
-    """A copy of `tree` with variables replaced; `warn` takes messages. Raises BadKey."""
+    """Return a copy of `tree` with its variables replaced. Raises BadKey."""
     if isinstance(tree, dict):
         return {k: interpolate(v, lookup, warn, (*path, k)) for k, v in tree.items()}
     if isinstance(tree, list):
@@ -89,21 +89,22 @@ def interpolate(tree: Any, lookup: Lookup, warn: Report, path: Path = ()) -> Any
     if not isinstance(tree, str):
         return tree
     try:
-        text = substitute(tree, lookup, lambda name: warn(unset_warning(name)))
-    except BadTemplate as error:
+        text = substitute(tree, lookup, lambda name: warn(format_unset_warning(name)))
+    except BadInterpolation as error:
         raise BadKey(
             path,
-            f"invalid interpolation format for {dotted(path)}.\n"
+            f"invalid interpolation format for {join_path(path)}.\n"
             f"You may need to escape any $ with another $.\n{error.text}",
             whole=True,
         ) from error
-    except VariableMissing as error:
-        problem = f"error while interpolating {dotted(path)}: {error.message}"
+    except RequiredVariableMissing as error:
+        problem = f"error while interpolating {join_path(path)}: {error.message}"
         raise BadKey(path, problem, whole=True) from error
     return _cast(text, path, warn)
 
 
 def _cast(text: str, path: Path, warn: Report) -> Any:
+    """Convert text to the number or boolean that the key at `path` holds, if any. Raises BadKey."""
     cast = _CASTS.find(path)
     if cast is None:
         return text
@@ -115,14 +116,14 @@ def _cast(text: str, path: Path, warn: Report) -> Any:
     except ValueError as error:
         why = str(error) if cast is to_bool else f'"{text}": invalid syntax'
         problem = (
-            f"error while interpolating {dotted(path)}: failed to cast to expected type: {why}"
+            f"error while interpolating {join_path(path)}: failed to cast to expected type: {why}"
         )
         raise BadKey(path, problem, whole=True) from error
 
 
-def variables(tree: Any) -> Iterator[Reference]:
-    """Every variable that the tree's values mention."""
+def list_variables(tree: Any) -> Iterator[VariableReference]:
+    """Yield every variable that the tree's values mention."""
     if isinstance(tree, str):
-        yield from references(tree)
-    for _, _, child in children(tree):
-        yield from variables(child)
+        yield from list_references(tree)
+    for _, _, child in list_children(tree):
+        yield from list_variables(child)

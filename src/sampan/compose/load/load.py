@@ -13,27 +13,34 @@ from typing import Any
 
 from sampan.compose.load.consistency import check_project
 from sampan.compose.load.decode import decode
-from sampan.compose.load.environment import with_environment, with_labels
+from sampan.compose.load.environment import resolve_environment, resolve_labels
 from sampan.compose.load.failures import BadKey, BadSyntax, ComposeError
-from sampan.compose.load.files import Places, checked_name, find_places, normalised_name
+from sampan.compose.load.files import ProjectFiles, check_name, find_project_files, normalise_name
 from sampan.compose.load.normalise import normalise
 from sampan.compose.load.origins import Notes
 from sampan.compose.load.selection import (
-    with_profiles,
-    with_selected_services,
-    with_services_enabled,
-    without_unused_resources,
+    apply_profiles,
+    drop_unused_resources,
+    enable_services,
+    select_services,
 )
 from sampan.compose.load.template import substitute
 from sampan.compose.load.trees import TreeLoader, TreeOptions
-from sampan.compose.model.model import FileObject, Model, Network, Project, Service, Volume
+from sampan.compose.model.model import (
+    ComposeNetwork,
+    ComposeService,
+    ComposeVolume,
+    FileObject,
+    Model,
+    Project,
+)
 from sampan.errors import InvalidArgument
 from sampan.lib.records import Record, replace
 from sampan.lib.workdir import current_directory
 
 _KINDS: tuple[tuple[str, type], ...] = (
-    ("networks", Network),
-    ("volumes", Volume),
+    ("networks", ComposeNetwork),
+    ("volumes", ComposeVolume),
     ("secrets", FileObject),
     ("configs", FileObject),
     ("models", Model),
@@ -41,12 +48,12 @@ _KINDS: tuple[tuple[str, type], ...] = (
 
 
 class LoadOptions(Record, frozen=True, kw_only=True):
-    """What the command line and the surroundings say. Empty means: find out as Compose does.
+    """The options for loading a project; empty ones are found out as Compose does.
 
     `environment` is the process's own and is read for COMPOSE_FILE, COMPOSE_PROJECT_NAME,
     COMPOSE_PROFILES, COMPOSE_ENV_FILES, COMPOSE_PATH_SEPARATOR and for interpolation. `stdin` is
-    the text for the file `-`. `services` selects those and what they depend on. The defaults are
-    those of `up`; `config` wants label files gone.
+    the text for the file `-`. `services` selects services, with their dependencies. The defaults
+    are those of `up`.
     """
 
     files: Sequence[str] = ()
@@ -68,32 +75,34 @@ class LoadOptions(Record, frozen=True, kw_only=True):
     check_consistency: bool = True
 
 
-class Loaded(Record, frozen=True):
-    """A canonical tree with its surroundings: what `load_tree` hands out."""
+class LoadedTree(Record, frozen=True):
+    """A canonical tree with its project's name, files, variables and warnings."""
 
     tree: dict[str, Any]
     name: str
-    places: Places
+    places: ProjectFiles
     environment: dict[str, str]
     notes: Notes
 
 
 def load_project(options: LoadOptions) -> Project:
-    """The project with the services of the active profiles; warnings are in `Project.warnings`."""
+    """Load the project with the services of its active profiles; it holds its warnings."""
     loaded = load_tree(options)
     try:
-        project = with_profiles(_project(loaded), _profiles(options, loaded.environment))
+        project = apply_profiles(
+            _decode_project(loaded), _list_profiles(options, loaded.environment)
+        )
         if options.check_consistency:
             check_project(project)
-            project = _with_one_count(project)
+            project = _unify_replicas(project)
     except BadKey as error:
         raise loaded.notes.located(error) from error
-    project = with_services_enabled(project, options.services)
-    project = with_selected_services(project, options.services, dependencies=options.dependencies)
+    project = enable_services(project, options.services)
+    project = select_services(project, options.services, dependencies=options.dependencies)
     if not options.all_resources:
-        project = without_unused_resources(project)
+        project = drop_unused_resources(project)
     try:
-        services = _resolved(project, options, loaded.notes)
+        services = _resolve_service_files(project, options, loaded.notes)
     except BadKey as error:
         raise loaded.notes.located(error) from error
     return replace(
@@ -101,9 +110,9 @@ def load_project(options: LoadOptions) -> Project:
     )
 
 
-def load_tree(options: LoadOptions) -> Loaded:
-    """The files' canonical tree before it becomes records; may still contain variables."""
-    places = find_places(
+def load_tree(options: LoadOptions) -> LoadedTree:
+    """Load the files into one canonical tree, which may still contain variables."""
+    places = find_project_files(
         files=options.files,
         project_directory=options.project_directory,
         env_files=options.env_files,
@@ -120,7 +129,7 @@ def load_tree(options: LoadOptions) -> Loaded:
         home=places.environment.get("HOME", ""),
     )
     loader = TreeLoader(settings, notes)
-    name = _name(options, places, loader)
+    name = _choose_name(options, places, loader)
     # a tree that keeps its variables is the same everywhere: nothing is filled in from outside
     known = places.environment if options.interpolate else {}
     environment = {**known, "COMPOSE_PROJECT_NAME": name}
@@ -137,13 +146,13 @@ def load_tree(options: LoadOptions) -> Loaded:
             normalise(tree, name, environment)
         except BadKey as error:
             raise notes.located(error) from error
-    return Loaded(tree, name, places, environment, notes)
+    return LoadedTree(tree, name, places, environment, notes)
 
 
-def _name(options: LoadOptions, places: Places, loader: TreeLoader) -> str:
+def _choose_name(options: LoadOptions, places: ProjectFiles, loader: TreeLoader) -> str:
     given = options.project_name or places.environment.get("COMPOSE_PROJECT_NAME", "")
     if given:
-        return checked_name(given)
+        return check_name(given)
     found = ""
     for file in places.files:
         try:
@@ -154,19 +163,19 @@ def _name(options: LoadOptions, places: Places, loader: TreeLoader) -> str:
             break  # it's reported with everything else when the file is read for good
     if options.interpolate:
         found = substitute(found, places.environment.get)
-    return normalised_name(found or places.directory.name)
+    return normalise_name(found or places.directory.name)
 
 
-def _profiles(options: LoadOptions, environment: Mapping[str, str]) -> list[str]:
+def _list_profiles(options: LoadOptions, environment: Mapping[str, str]) -> list[str]:
     if options.profiles:
         return list(options.profiles)
     return [each.strip() for each in environment.get("COMPOSE_PROFILES", "").split(",")]
 
 
-def _project(loaded: Loaded) -> Project:
+def _decode_project(loaded: LoadedTree) -> Project:
     tree = loaded.tree
     services = {
-        name: decode(Service, service or {}, ("services", name), name=name)
+        name: decode(ComposeService, service or {}, ("services", name), name=name)
         for name, service in sorted((tree.get("services") or {}).items())
     }
     parts: dict[str, dict[str, Any]] = {
@@ -177,7 +186,9 @@ def _project(loaded: Loaded) -> Project:
         for kind, record in _KINDS
     }
     for kind in ("secrets", "configs"):
-        parts[kind] = {key: _filled(each, loaded, kind, key) for key, each in parts[kind].items()}
+        parts[kind] = {
+            key: _fill_content(each, loaded, kind, key) for key, each in parts[kind].items()
+        }
     return Project(
         name=loaded.name,
         working_dir=loaded.places.directory,
@@ -194,15 +205,15 @@ def _project(loaded: Loaded) -> Project:
     )
 
 
-def _filled(part: FileObject, loaded: Loaded, kind: str, key: str) -> FileObject:
+def _fill_content(part: FileObject, loaded: LoadedTree, kind: str, key: str) -> FileObject:
     if not part.environment:
         return part
     found = loaded.notes.contents.get((kind, key), loaded.environment.get(part.environment))
     return part if found is None else replace(part, content=found)
 
 
-def _with_one_count(project: Project) -> Project:
-    """`scale` counts for `deploy.replicas` too."""
+def _unify_replicas(project: Project) -> Project:
+    """Return the project with each service's `scale` copied to `deploy.replicas`."""
     services = {}
     for name, service in project.services.items():
         if service.scale is not None and service.deploy is not None:
@@ -212,11 +223,13 @@ def _with_one_count(project: Project) -> Project:
     return replace(project, services=services)
 
 
-def _resolved(project: Project, options: LoadOptions, notes: Notes) -> dict[str, Service]:
+def _resolve_service_files(
+    project: Project, options: LoadOptions, notes: Notes
+) -> dict[str, ComposeService]:
     found = {}
     for name, service in project.services.items():
-        service = with_labels(service, discard=options.discard_label_files)
+        service = resolve_labels(service, discard=options.discard_label_files)
         if options.resolve_environment:
-            service = with_environment(service, project.environment, notes.warn)
+            service = resolve_environment(service, project.environment, notes.warn)
         found[name] = service
     return found

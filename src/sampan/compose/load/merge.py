@@ -11,14 +11,14 @@ from collections.abc import Callable, Hashable
 from typing import Any
 
 from sampan.compose.load.failures import BadKey, Path
-from sampan.compose.load.rules import Rules, children, go_text
+from sampan.compose.load.rules import PathRules, format_scalar, list_children
 from sampan.compose.model.volume_spec import BadVolume, parse_volume
 
 Merger = Callable[[Any, Any, Path], Any]
 
 
 def merge(base: dict[str, Any], over: dict[str, Any], path: Path = ()) -> dict[str, Any]:
-    """`over` merged into `base`, which is changed and returned; raises BadKey."""
+    """Merge `over` into `base`, in place, and return `base`. Raises BadKey."""
     for key, value in over.items():
         here = (*path, key)
         base[key] = _merge_value(base[key], value, here) if key in base else value
@@ -50,7 +50,7 @@ def _replace(base: Any, over: Any, path: Path) -> Any:
     return over
 
 
-def _as_sequence(value: Any) -> list[Any]:
+def _to_sequence(value: Any) -> list[Any]:
     if isinstance(value, dict):
         found = []
         for key, item in value.items():
@@ -58,23 +58,23 @@ def _as_sequence(value: Any) -> list[Any]:
                 found.append(key)
             else:
                 items = item if isinstance(item, list) else [item]
-                found += [f"{key}={go_text(each)}" for each in items]
+                found += [f"{key}={format_scalar(each)}" for each in items]
         return sorted(found)
     if isinstance(value, list):
         return value
     return [value] if isinstance(value, str) else []
 
 
-def _sequences(base: Any, over: Any, path: Path) -> Any:
-    return _as_sequence(base) + _as_sequence(over)
+def _merge_sequences(base: Any, over: Any, path: Path) -> Any:
+    return _to_sequence(base) + _to_sequence(over)
 
 
-def _hosts(base: Any, over: Any, path: Path) -> Any:
-    first = _as_sequence(base)
-    return first + [host for host in _as_sequence(over) if host not in first]
+def _merge_hosts(base: Any, over: Any, path: Path) -> Any:
+    first = _to_sequence(base)
+    return first + [host for host in _to_sequence(over) if host not in first]
 
 
-def _as_mapping(value: Any, default: Any = None) -> dict[str, Any]:
+def _to_mapping(value: Any, default: Any = None) -> dict[str, Any]:
     if isinstance(value, dict):
         return value
     if isinstance(value, list):
@@ -82,24 +82,24 @@ def _as_mapping(value: Any, default: Any = None) -> dict[str, Any]:
     return {}
 
 
-def _mappings(base: Any, over: Any, path: Path) -> Any:
-    return merge(_as_mapping(base), _as_mapping(over), path)
+def _merge_mappings(base: Any, over: Any, path: Path) -> Any:
+    return merge(_to_mapping(base), _to_mapping(over), path)
 
 
-def _dependencies(base: Any, over: Any, path: Path) -> Any:
+def _merge_dependencies(base: Any, over: Any, path: Path) -> Any:
     default = {"condition": "service_started", "required": True}
-    return merge(_as_mapping(base, default), _as_mapping(over, default), path)
+    return merge(_to_mapping(base, default), _to_mapping(over, default), path)
 
 
-def _build(base: Any, over: Any, path: Path) -> Any:
+def _merge_build(base: Any, over: Any, path: Path) -> Any:
     def long(value: Any) -> Any:
         return {"context": value} if isinstance(value, str) else value or {}
 
     return merge(long(base), long(over), path)
 
 
-def _logging(base: Any, over: Any, path: Path) -> Any:
-    """Options of one driver mean nothing to another."""
+def _merge_logging(base: Any, over: Any, path: Path) -> Any:
+    """Merge two `logging` sections, unless their drivers differ: then `over` replaces `base`."""
     if not isinstance(base, dict) or not isinstance(over, dict):
         return base if over is None else over
     drivers = (base.get("driver"), over.get("driver"))
@@ -108,8 +108,8 @@ def _logging(base: Any, over: Any, path: Path) -> Any:
     return over
 
 
-def _ipam(base: Any, over: Any, path: Path) -> Any:
-    """Pools merge by their subnet."""
+def _merge_ipam(base: Any, over: Any, path: Path) -> Any:
+    """Merge two lists of address pools by their subnets."""
     if not isinstance(base, list) or not isinstance(over, list):
         raise BadKey(path, "unexpected type, expected a list")
     found: list[dict[str, Any]] = []
@@ -118,8 +118,8 @@ def _ipam(base: Any, over: Any, path: Path) -> Any:
         subnet = pool.get("subnet")
         return next((i for i, each in enumerate(found) if each.get("subnet") == subnet), None)
 
-    for first in map(_as_mapping, base):
-        for second in map(_as_mapping, over):
+    for first in map(_to_mapping, base):
+        for second in map(_to_mapping, over):
             if second.get("subnet") != first.get("subnet") and place(second) is None:
                 found.append(second)
                 continue
@@ -132,47 +132,49 @@ def _ipam(base: Any, over: Any, path: Path) -> Any:
     return found
 
 
-_SPECIAL: Rules[Merger] = Rules(
+_SPECIAL: PathRules[Merger] = PathRules(
     {
-        "networks.*.ipam.config": _ipam,
-        "networks.*.labels": _sequences,
-        "volumes.*.labels": _sequences,
-        "services.*.annotations": _sequences,
-        "services.*.build": _build,
-        "services.*.build.args": _sequences,
-        "services.*.build.additional_contexts": _sequences,
-        "services.*.build.extra_hosts": _hosts,
-        "services.*.build.labels": _sequences,
+        "networks.*.ipam.config": _merge_ipam,
+        "networks.*.labels": _merge_sequences,
+        "volumes.*.labels": _merge_sequences,
+        "services.*.annotations": _merge_sequences,
+        "services.*.build": _merge_build,
+        "services.*.build.args": _merge_sequences,
+        "services.*.build.additional_contexts": _merge_sequences,
+        "services.*.build.extra_hosts": _merge_hosts,
+        "services.*.build.labels": _merge_sequences,
         "services.*.command": _replace,
-        "services.*.depends_on": _dependencies,
-        "services.*.deploy.labels": _sequences,
-        "services.*.dns": _sequences,
-        "services.*.dns_opt": _sequences,
-        "services.*.dns_search": _sequences,
+        "services.*.depends_on": _merge_dependencies,
+        "services.*.deploy.labels": _merge_sequences,
+        "services.*.dns": _merge_sequences,
+        "services.*.dns_opt": _merge_sequences,
+        "services.*.dns_search": _merge_sequences,
         "services.*.entrypoint": _replace,
-        "services.*.env_file": _sequences,
-        "services.*.label_file": _sequences,
-        "services.*.environment": _sequences,
-        "services.*.extra_hosts": _hosts,
+        "services.*.env_file": _merge_sequences,
+        "services.*.label_file": _merge_sequences,
+        "services.*.environment": _merge_sequences,
+        "services.*.extra_hosts": _merge_hosts,
         "services.*.healthcheck.test": _replace,
-        "services.*.labels": _sequences,
-        "services.*.volumes.*.volume.labels": _sequences,
-        "services.*.logging": _logging,
-        "services.*.models": _mappings,
-        "services.*.networks": _mappings,
-        "services.*.sysctls": _sequences,
-        "services.*.tmpfs": _sequences,
+        "services.*.labels": _merge_sequences,
+        "services.*.volumes.*.volume.labels": _merge_sequences,
+        "services.*.logging": _merge_logging,
+        "services.*.models": _merge_mappings,
+        "services.*.networks": _merge_mappings,
+        "services.*.sysctls": _merge_sequences,
+        "services.*.tmpfs": _merge_sequences,
         "services.*.ulimits.*": _replace,
     }
 )
 
 
-def unique(tree: Any, path: Path = ()) -> Any:
-    """Drops redefined entries of lists, in place; the place of the first stays."""
+def drop_redefined(tree: Any, path: Path = ()) -> Any:
+    """Drop the list entries that later ones redefine, in place, keeping the first one's
+    position.
+    """
     index, deeper = _UNIQUE.look(path)
     if isinstance(tree, dict):
-        for key, _, child in children(tree) if deeper else ():
-            tree[key] = unique(child, (*path, key))
+        for key, _, child in list_children(tree) if deeper else ():
+            tree[key] = drop_redefined(child, (*path, key))
         return tree
     index = index if isinstance(tree, list) else None
     if index is None:
@@ -183,13 +185,13 @@ def unique(tree: Any, path: Path = ()) -> Any:
     return list(found.values())
 
 
-def _by_name(entry: Any, path: Path) -> Hashable:
+def _identify_by_name(entry: Any, path: Path) -> Hashable:
     if not isinstance(entry, str):
         raise BadKey(path, f"unexpected type {type(entry).__name__}")
     return entry.partition("=")[0]
 
 
-def _by_target(entry: Any, path: Path) -> Hashable:
+def _identify_by_target(entry: Any, path: Path) -> Hashable:
     if isinstance(entry, dict):
         return _get_target(entry, path, "volume")
     try:
@@ -198,7 +200,7 @@ def _by_target(entry: Any, path: Path) -> Hashable:
         raise BadKey(path, error.message, whole=True) from error
 
 
-def _by_device(entry: Any, path: Path) -> Hashable:
+def _identify_by_device(entry: Any, path: Path) -> Hashable:
     if isinstance(entry, dict):
         return _get_target(entry, path, "device")
     parts = entry.split(":") if isinstance(entry, str) else [""]
@@ -211,15 +213,15 @@ def _get_target(entry: dict[str, Any], path: Path, kind: str) -> str:
     return str(entry["target"])
 
 
-def _by_text(entry: Any, path: Path) -> Hashable:
+def _identify_by_text(entry: Any, path: Path) -> Hashable:
     if not isinstance(entry, str | int):
-        raise BadKey(path, f"unsupported expose value {go_text(entry)}")
+        raise BadKey(path, f"unsupported expose value {format_scalar(entry)}")
     return str(entry)
 
 
-def _by_port(entry: Any, path: Path) -> Hashable:
+def _identify_by_port(entry: Any, path: Path) -> Hashable:
     if not isinstance(entry, dict):
-        return go_text(entry)
+        return format_scalar(entry)
     if "target" not in entry:
         raise BadKey(path, f"service ports {'.'.join(path)} is missing a target port", whole=True)
     return (
@@ -230,18 +232,18 @@ def _by_port(entry: Any, path: Path) -> Hashable:
     )
 
 
-def _by_mount(folder: str) -> Callable[[Any, Path], Hashable]:
+def _make_mount_identifier(folder: str) -> Callable[[Any, Path], Hashable]:
     def index(entry: Any, path: Path) -> Hashable:
         if isinstance(entry, str):
             return f"{folder}/{entry}"
         if not isinstance(entry, dict):
-            raise BadKey(path, f"unsupported value {go_text(entry)}")
+            raise BadKey(path, f"unsupported value {format_scalar(entry)}")
         return str(entry.get("target", f"{folder}/{entry.get('source')}"))
 
     return index
 
 
-def _by_path(entry: Any, path: Path) -> Hashable:
+def _identify_by_path(entry: Any, path: Path) -> Hashable:
     if isinstance(entry, dict):
         if "path" not in entry:
             raise BadKey(
@@ -273,16 +275,16 @@ _NAMED = (
     "sysctls",
     "tmpfs",
 )
-_UNIQUE: Rules[Callable[[Any, Path], Hashable]] = Rules(
-    {"networks.*.labels": _by_name, "networks.*.ipam.options": _by_name}
-    | {f"services.*.{key}": _by_name for key in _NAMED}
+_UNIQUE: PathRules[Callable[[Any, Path], Hashable]] = PathRules(
+    {"networks.*.labels": _identify_by_name, "networks.*.ipam.options": _identify_by_name}
+    | {f"services.*.{key}": _identify_by_name for key in _NAMED}
     | {
-        "services.*.devices": _by_device,
-        "services.*.configs": _by_mount(""),
-        "services.*.env_file": _by_path,
-        "services.*.expose": _by_text,
-        "services.*.ports": _by_port,
-        "services.*.secrets": _by_mount("/run/secrets"),
-        "services.*.volumes": _by_target,
+        "services.*.devices": _identify_by_device,
+        "services.*.configs": _make_mount_identifier(""),
+        "services.*.env_file": _identify_by_path,
+        "services.*.expose": _identify_by_text,
+        "services.*.ports": _identify_by_port,
+        "services.*.secrets": _make_mount_identifier("/run/secrets"),
+        "services.*.volumes": _identify_by_target,
     }
 )

@@ -17,13 +17,13 @@ def normalise(tree: dict[str, Any], name: str, environment: Mapping[str, str]) -
     if isinstance(services, dict):
         for key, service in services.items():
             services[key] = service = {} if service is None else service
-            _service(service, environment)
-        _default_network(tree, services)
-    _names(tree, name)
+            _normalise_service(service, environment)
+        _add_default_network(tree, services)
+    _name_resources(tree, name)
 
 
-def _default_network(tree: dict[str, Any], services: dict[str, Any]) -> None:
-    """Services that say nothing about networks meet on one; it exists only if it's used."""
+def _add_default_network(tree: dict[str, Any], services: dict[str, Any]) -> None:
+    """Put services without networks on `default`, and declare it if any service uses it."""
     used = False
     for service in services.values():
         if "provider" in service or "network_mode" in service:
@@ -38,7 +38,7 @@ def _default_network(tree: dict[str, Any], services: dict[str, Any]) -> None:
         tree["networks"] = networks
 
 
-def _service(service: dict[str, Any], environment: Mapping[str, str]) -> None:
+def _normalise_service(service: dict[str, Any], environment: Mapping[str, str]) -> None:
     if service.get("pull_policy") == "if_not_present":
         service["pull_policy"] = "missing"
     build = service.get("build")
@@ -48,17 +48,19 @@ def _service(service: dict[str, Any], environment: Mapping[str, str]) -> None:
         if build.get("dockerfile") is None and build.get("dockerfile_inline") is None:
             build["dockerfile"] = "Dockerfile"
         if "args" in build:
-            build["args"] = filled(build["args"], environment, keep=False)
+            build["args"] = fill_from_environment(build["args"], environment, keep=False)
     if "environment" in service:
-        service["environment"] = filled(service["environment"], environment, keep=True)
+        service["environment"] = fill_from_environment(
+            service["environment"], environment, keep=True
+        )
     for mount in service.get("volumes") or ():
         if isinstance(mount, dict) and "target" in mount:
             mount["target"] = posixpath.normpath(mount["target"])
-    _dependencies(service)
+    _add_implied_dependencies(service)
 
 
-def _dependencies(service: dict[str, Any]) -> None:
-    """Links, shared namespaces and shared volumes need the other service to be there first."""
+def _add_implied_dependencies(service: dict[str, Any]) -> None:
+    """Add `depends_on` entries for links, shared namespaces and `volumes_from`."""
     found: dict[str, Any] = service.get("depends_on") or {}
 
     def need(name: str, *, restart: bool) -> None:
@@ -80,8 +82,8 @@ def _dependencies(service: dict[str, Any]) -> None:
         service["depends_on"] = found
 
 
-def filled(value: Any, environment: Mapping[str, str], *, keep: bool) -> Any:
-    """Entries without a value get that of the surroundings; else they stay only with `keep`."""
+def fill_from_environment(value: Any, environment: Mapping[str, str], *, keep: bool) -> Any:
+    """Give entries without a value the environment's; drop unknown ones unless `keep`."""
     if isinstance(value, dict):
         return {
             key: environment.get(key) if text is None else text
@@ -101,7 +103,7 @@ def filled(value: Any, environment: Mapping[str, str], *, keep: bool) -> Any:
     return found
 
 
-def _names(tree: dict[str, Any], project: str) -> None:
+def _name_resources(tree: dict[str, Any], project: str) -> None:
     for kind in _NAMED:
         resources = tree.get(kind)
         for key, resource in resources.items() if isinstance(resources, dict) else ():

@@ -1,7 +1,7 @@
-"""Where things come from: which file and line has a key, and what to tell the user on the way."""
+"""The file and line of each key, and the warnings that loading gives rise to."""
 
 from sampan.compose.load.failures import BadKey, ComposeError
-from sampan.compose.load.yamltree import Document
+from sampan.compose.load.yamltree import YamlDocument
 
 _MOST_HINTS = 5
 
@@ -12,32 +12,32 @@ class Notes:
     def __init__(self) -> None:
         self.version = ""  # what the files' obsolete key says, for who still asks
         self.contents: dict[tuple[str, str], str] = {}  # see TreeLoader._included
-        self._documents: list[Document] = []
+        self._documents: list[YamlDocument] = []
         self._warnings: dict[str, None] = {}
 
     @property
     def warnings(self) -> tuple[str, ...]:
         return tuple(self._warnings)
 
-    def add(self, document: Document) -> None:
+    def add(self, document: YamlDocument) -> None:
         self._documents.append(document)
 
     def warn(self, text: str) -> None:
         self._warnings.setdefault(text)
 
     def located(self, error: BadKey, prefix: str = "", file: str = "") -> ComposeError:
-        """The error with file and line: of the last document that has the longest part of it.
+        """Return the error with its file and line, from the last document that matches best.
 
-        Its hint are the first warnings: a variable that isn't set is often the cause. Not all of
-        them, behind hundreds of which nobody would find the error.
+        The first few warnings become its hint, because a variable that isn't set is often the
+        cause.
         """
-        found = self._located(error, prefix, file)
+        found = self._locate(error, prefix, file)
         shown = self.warnings[:_MOST_HINTS]
         more = len(self._warnings) - len(shown)
         found.hint = "\n".join((*shown, *([f"... and {more} more warnings"] if more else ())))
         return found
 
-    def _located(self, error: BadKey, prefix: str, file: str) -> ComposeError:
+    def _locate(self, error: BadKey, prefix: str, file: str) -> ComposeError:
         for length in range(len(error.path), 0, -1):
             start = error.path[:length]
             for document in reversed(self._documents):

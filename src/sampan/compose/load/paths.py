@@ -6,14 +6,14 @@ from pathlib import Path as FilePath
 from typing import Any
 
 from sampan.compose.load.failures import BadKey, Path
-from sampan.compose.load.rules import Rules, children
+from sampan.compose.load.rules import PathRules, list_children
 
 _REMOTE = ("https://", "http://", "git://", "ssh://", "github.com/", "git@")
 _WINDOWS = 3  # C:\
 
 
-class Resolver:
-    """Makes the paths of a canonical tree start at `base`, in place. `home` is what `~` means."""
+class PathResolver:
+    """A resolver of a canonical tree's paths against `base`, in place; `~` means `home`."""
 
     def __init__(self, base: str, home: str) -> None:
         self._base = base
@@ -23,11 +23,12 @@ class Resolver:
         step, deeper = _PLACES.look(path)
         if step is not None:
             return step(self, value, path)
-        for key, text, child in children(value) if deeper else ():
+        for key, text, child in list_children(value) if deeper else ():
             value[key] = self.resolve(child, (*path, text))
         return value
 
     def absolute(self, value: Any, path: Path) -> Any:
+        """Return a path with `~` expanded, resolved against the base."""
         if not isinstance(value, str) or not value:
             return value
         if value.startswith("~") and self._home:
@@ -35,6 +36,7 @@ class Resolver:
         return value if value.startswith("/") else os.path.normpath(f"{self._base}/{value}")
 
     def maybe_windows(self, value: Any, path: Path) -> Any:
+        """Resolve a path unless it is a Windows path; "" means the base."""
         windows = isinstance(value, str) and (
             value.startswith("\\\\") or (len(value) >= _WINDOWS and value[1:3] in (":\\", ":/"))
         )
@@ -43,12 +45,13 @@ class Resolver:
         return value if windows else self.absolute(value, path)
 
     def context(self, value: Any, path: Path) -> Any:
+        """Resolve a build context unless it is a URL or a service."""
         if not isinstance(value, str) or "://" in value or value.startswith(("service:", *_REMOTE)):
             return value
         return self.absolute(value, path)
 
     def watched(self, value: Any, path: Path) -> Any:
-        """The first symbolic link on the way is followed: events come from where it leads."""
+        """Resolve a watched path and its first symbolic link, since events come from the target."""
         value = self.absolute(value, path)
         if not isinstance(value, str):
             return value
@@ -60,6 +63,7 @@ class Resolver:
         return value
 
     def mount(self, value: Any, path: Path) -> Any:
+        """Resolve the source of a bind mount. Raises BadKey if it has none."""
         if not isinstance(value, dict) or value.get("type") != "bind":
             return value
         if "source" not in value:
@@ -69,7 +73,7 @@ class Resolver:
         return value
 
     def driver_options(self, value: Any, path: Path) -> Any:
-        """The local driver's bind mounts."""
+        """Resolve the `device` of a local volume that is a bind mount."""
         if isinstance(value, dict) and value.get("driver") == "local":
             options = value.get("driver_opts")
             if isinstance(options, dict) and options.get("o") == "bind" and "device" in options:
@@ -77,18 +81,18 @@ class Resolver:
         return value
 
 
-_PLACES: Rules[Callable[[Resolver, Any, Path], Any]] = Rules(
+_PLACES: PathRules[Callable[[PathResolver, Any, Path], Any]] = PathRules(
     {
-        "services.*.build.context": Resolver.context,
-        "services.*.build.additional_contexts.*": Resolver.context,
-        "services.*.build.ssh.*": Resolver.maybe_windows,
-        "services.*.env_file.*.path": Resolver.absolute,
-        "services.*.label_file.*": Resolver.absolute,
-        "services.*.extends.file": Resolver.absolute,
-        "services.*.develop.watch.*.path": Resolver.watched,
-        "services.*.volumes.*": Resolver.mount,
-        "configs.*.file": Resolver.maybe_windows,
-        "secrets.*.file": Resolver.maybe_windows,
-        "volumes.*": Resolver.driver_options,
+        "services.*.build.context": PathResolver.context,
+        "services.*.build.additional_contexts.*": PathResolver.context,
+        "services.*.build.ssh.*": PathResolver.maybe_windows,
+        "services.*.env_file.*.path": PathResolver.absolute,
+        "services.*.label_file.*": PathResolver.absolute,
+        "services.*.extends.file": PathResolver.absolute,
+        "services.*.develop.watch.*.path": PathResolver.watched,
+        "services.*.volumes.*": PathResolver.mount,
+        "configs.*.file": PathResolver.maybe_windows,
+        "secrets.*.file": PathResolver.maybe_windows,
+        "volumes.*": PathResolver.driver_options,
     }
 )

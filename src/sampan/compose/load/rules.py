@@ -1,7 +1,7 @@
-"""Which rule holds at which place of a tree: patterns such as `services.*.ports.*.target`.
+"""Rules for places in a tree, found by patterns such as `services.*.ports.*.target`.
 
 A star stands for any one key or list index. Patterns of one table don't overlap: where one has a
-star, no other has a key. Who walks a tree needn't go where there are no rules.
+star, no other has a key. A walk can skip the branches that have no rules.
 """
 
 from collections.abc import Iterator, Mapping
@@ -21,7 +21,7 @@ class _Node(Generic[T]):
         self.below: dict[str, _Node[T]] = {}
 
 
-class Rules(Generic[T]):
+class PathRules(Generic[T]):
     def __init__(self, patterns: Mapping[str, T]) -> None:
         self._root: _Node[T] = _Node()
         for pattern, rule in patterns.items():
@@ -35,7 +35,7 @@ class Rules(Generic[T]):
         return self.look(path)[0]
 
     def look(self, path: Path) -> tuple[T | None, bool]:
-        """The rule at a place, and whether there are any below it."""
+        """Return the rule at a path, or None, and whether there are rules below it."""
         node = self._root
         for key in path:
             below = node.below
@@ -46,8 +46,8 @@ class Rules(Generic[T]):
         return node.rule, bool(node.below)
 
 
-def children(value: Any) -> Iterator[tuple[Any, str, Any]]:
-    """(index or key, its text, child) of a dict or list; nothing for a scalar."""
+def list_children(value: Any) -> Iterator[tuple[Any, str, Any]]:
+    """Yield (key or index, its text, child) for a dict or list, and nothing for a scalar."""
     if isinstance(value, dict):
         for key, child in list(value.items()):
             yield key, key, child
@@ -56,8 +56,8 @@ def children(value: Any) -> Iterator[tuple[Any, str, Any]]:
             yield index, str(index), child
 
 
-def go_text(value: Any) -> str:
-    """A scalar as Go prints it."""
+def format_scalar(value: Any) -> str:
+    """Format a scalar as Go prints it."""
     if isinstance(value, str):
         return value
     if value is None:

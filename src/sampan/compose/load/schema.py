@@ -17,7 +17,7 @@ from pathlib import Path as FilePath
 from typing import Any
 
 from sampan.compose.load.failures import BadKey, Path
-from sampan.compose.load.rules import go_text
+from sampan.compose.load.rules import format_scalar
 from sampan.compose.model.scalars import BadDuration, Duration
 from sampan.lib.jsontext import decode
 
@@ -48,9 +48,9 @@ def load_schema(name: str) -> dict[str, Any]:
 
 
 def check(tree: Any, name: str = COMPOSE, *, duplicates: bool = False) -> bool:
-    """Raises BadKey with the most specific fault.
+    """Raise BadKey for the most specific fault against the schema.
 
-    `duplicates` allows them in lists of any kind. Whether there were any.
+    `duplicates` allows equal items in lists; the result says whether there were any.
     """
     worst: Fault | None = None
     walk = _Walk(load_schema(name), duplicates)
@@ -77,21 +77,22 @@ class _Walk:
         return schema
 
     def faults(self, schema: dict[str, Any], value: Any, path: Path) -> Iterator[Fault]:
+        """Yield the path, message and specificity of each way in which `value` breaks `schema`."""
         schema = self._resolve(schema)
         wanted = schema.get("type")
         if wanted is not None:
             kinds = [wanted] if isinstance(wanted, str) else wanted
             if not any(_TYPES[kind](value) for kind in kinds):
-                yield path, f"must be a {_readable(kinds)}", len(path)
+                yield path, f"must be a {_format_types(kinds)}", len(path)
                 return
-        yield from _scalar_faults(schema, value, path)
+        yield from _check_scalar(schema, value, path)
         if isinstance(value, dict):
-            yield from self._mapping(schema, value, path)
+            yield from self._check_mapping(schema, value, path)
         elif isinstance(value, list):
-            yield from self._list(schema, value, path)
-        yield from self._alternatives(schema, value, path)
+            yield from self._check_list(schema, value, path)
+        yield from self._check_alternatives(schema, value, path)
 
-    def _mapping(
+    def _check_mapping(
         self, schema: dict[str, Any], value: dict[str, Any], path: Path
     ) -> Iterator[Fault]:
         missing = [f"'{key}'" for key in schema.get("required", ()) if key not in value]
@@ -121,18 +122,20 @@ class _Walk:
             names = ", ".join(f"'{key}'" for key in extra)
             yield path, f"additional properties {names} not allowed", len(path) + 1
 
-    def _list(self, schema: dict[str, Any], value: list[Any], path: Path) -> Iterator[Fault]:
+    def _check_list(self, schema: dict[str, Any], value: list[Any], path: Path) -> Iterator[Fault]:
         items = schema.get("items")
         if items:
             for index, item in enumerate(value):
                 yield from self.faults(items, item, (*path, str(index)))
-        if schema.get("uniqueItems") and (equal := _equal_items(value)):
+        if schema.get("uniqueItems") and (equal := _find_equal_items(value)):
             if self._duplicates:
                 self.forgiven = True
             else:
                 yield path, f"items at {equal[0]} and {equal[1]} are equal", len(path)
 
-    def _alternatives(self, schema: dict[str, Any], value: Any, path: Path) -> Iterator[Fault]:
+    def _check_alternatives(
+        self, schema: dict[str, Any], value: Any, path: Path
+    ) -> Iterator[Fault]:
         for keyword in ("oneOf", "anyOf"):
             branches = schema.get(keyword)
             if not branches:
@@ -146,7 +149,7 @@ class _Walk:
                 yield path, "oneOf failed, more than one schema matched", len(path)
 
 
-def _equal_items(items: list[Any]) -> tuple[int, int] | None:
+def _find_equal_items(items: list[Any]) -> tuple[int, int] | None:
     """Return the positions of the first two equal items, or None."""
     seen: dict[str, list[int]] = {}
     for second, item in enumerate(items):
@@ -160,7 +163,7 @@ def _equal_items(items: list[Any]) -> tuple[int, int] | None:
     return None
 
 
-def _scalar_faults(schema: dict[str, Any], value: Any, path: Path) -> Iterator[Fault]:
+def _check_scalar(schema: dict[str, Any], value: Any, path: Path) -> Iterator[Fault]:
     depth = len(path)
     if "enum" in schema and value not in schema["enum"]:
         allowed = ", ".join(f"'{item}'" for item in schema["enum"])
@@ -169,18 +172,18 @@ def _scalar_faults(schema: dict[str, Any], value: Any, path: Path) -> Iterator[F
         pattern = schema.get("pattern")
         if pattern and not re.search(pattern, value):
             yield path, f"'{value}' does not match pattern '{pattern}'", depth
-        problem = _format_fault(schema.get("format", ""), value)
+        problem = _check_format(schema.get("format", ""), value)
         if problem:
             yield path, problem, depth
     if _TYPES["number"](value):
         low, high = schema.get("minimum"), schema.get("maximum")
         if low is not None and value < low:
-            yield path, f"must be greater than or equal to {go_text(low)}", depth
+            yield path, f"must be greater than or equal to {format_scalar(low)}", depth
         if high is not None and value > high:
-            yield path, f"must be less than or equal to {go_text(high)}", depth
+            yield path, f"must be less than or equal to {format_scalar(high)}", depth
 
 
-def _format_fault(kind: str, value: str) -> str:
+def _check_format(kind: str, value: str) -> str:
     if kind == "duration":
         try:
             Duration.read(value)
@@ -191,6 +194,6 @@ def _format_fault(kind: str, value: str) -> str:
     return ""
 
 
-def _readable(kinds: list[str]) -> str:
+def _format_types(kinds: list[str]) -> str:
     names = sorted("mapping" if kind == "object" else kind for kind in kinds)
     return names[0] if len(names) == 1 else f"{', '.join(names[:-1])} or {names[-1]}"

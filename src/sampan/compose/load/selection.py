@@ -6,7 +6,7 @@ All pure: each returns a changed project.
 from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase
 
-from sampan.compose.model.model import Project, Service
+from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import NotFound
 from sampan.lib.records import replace
 
@@ -16,11 +16,11 @@ class NoSuchService(NotFound):
         super().__init__(f"no such service: {name}")
 
 
-def with_profiles(project: Project, profiles: Iterable[str]) -> Project:
-    """Services without profiles, and those with one of these (`*`: all), are enabled."""
+def apply_profiles(project: Project, profiles: Iterable[str]) -> Project:
+    """Enable the services without profiles and those with one of these (`*`: all)."""
     active = tuple(profiles)
 
-    def on(service: Service) -> bool:
+    def on(service: ComposeService) -> bool:
         return not service.profiles or "*" in active or bool(set(active) & set(service.profiles))
 
     every = project.all_services()
@@ -32,21 +32,21 @@ def with_profiles(project: Project, profiles: Iterable[str]) -> Project:
     )
 
 
-def with_services_enabled(project: Project, names: Sequence[str]) -> Project:
-    """Naming a service turns its profiles on."""
+def enable_services(project: Project, names: Sequence[str]) -> Project:
+    """Return the project with the profiles of the named services turned on."""
     more = [
         profile
         for name in names
         if name not in project.services and name in project.disabled_services
         for profile in project.disabled_services[name].profiles
     ]
-    return with_profiles(project, (*project.profiles, *more)) if names else project
+    return apply_profiles(project, (*project.profiles, *more)) if names else project
 
 
-def with_selected_services(
+def select_services(
     project: Project, names: Sequence[str], *, dependencies: bool = True
 ) -> Project:
-    """Only the named services (patterns allowed) and what they depend on; the rest is disabled.
+    """Keep the named services (patterns allowed) and their dependencies; disable the rest.
 
     Raises NoSuchService.
     """
@@ -71,6 +71,7 @@ def with_selected_services(
 
 
 def _collect(project: Project, name: str, chosen: set[str], *, dependencies: bool) -> None:
+    """Add a service's name to `chosen`, and recursively those of its dependencies."""
     if name in chosen:
         return
     chosen.add(name)
@@ -81,8 +82,8 @@ def _collect(project: Project, name: str, chosen: set[str], *, dependencies: boo
             raise NoSuchService(other)
 
 
-def without_unused_resources(project: Project) -> Project:
-    """Only networks, volumes, secrets, configs and models that an enabled service refers to."""
+def drop_unused_resources(project: Project) -> Project:
+    """Keep only the networks, volumes, secrets, configs and models that enabled services use."""
     services = project.services.values()
     volumes = {
         mount.source

@@ -17,7 +17,7 @@ class BadCommandLine(InvalidArgument):
 
 
 def split(text: str) -> tuple[str, ...]:
-    """The words; raises BadCommandLine for an open quote or bracket."""
+    """Split a command line into words. Raises BadCommandLine for an open quote or bracket."""
     words: list[str] = []
     current, started, escaped = "", False, False
     quote = ""  # the sign that ends the group we're in: " ' ` or )

@@ -19,24 +19,24 @@ _OPERATORS = (":-", ":?", ":+", "-", "?", "+")
 MAX_DEPTH = 50
 
 
-def unset_warning(name: str) -> str:
+def format_unset_warning(name: str) -> str:
     return f'The "{name}" variable is not set. Defaulting to a blank string.'
 
 
-class BadTemplate(InvalidArgument):
+class BadInterpolation(InvalidArgument):
     def __init__(self, text: str) -> None:
         super().__init__(f'Invalid template: "{text}"')
         self.text = text
 
 
-class VariableMissing(InvalidArgument):
+class RequiredVariableMissing(InvalidArgument):
     def __init__(self, name: str, reason: str) -> None:
         why = f": {reason}" if reason else ""
         super().__init__(f"required variable {name} is missing a value{why}")
         self.name = name
 
 
-class Reference(Record, frozen=True):
+class VariableReference(Record, frozen=True):
     """One use of a variable; `operator` is empty for a bare one."""
 
     name: str
@@ -44,8 +44,8 @@ class Reference(Record, frozen=True):
     argument: str = ""
 
 
-def parse(text: str) -> Iterator[str | Reference]:
-    """The pieces of `text`: literal text and references. Raises BadTemplate."""
+def parse(text: str) -> Iterator[str | VariableReference]:
+    """Yield the pieces of `text`: literal text and references. Raises BadInterpolation."""
     start = 0
     while True:
         dollar = text.find("$", start)
@@ -60,19 +60,19 @@ def parse(text: str) -> Iterator[str | Reference]:
             yield "$"
             start = dollar + 2
         elif follower == "{":
-            end = _closing(text, dollar + 1)
+            end = _find_closing_brace(text, dollar + 1)
             if end < 0:
-                raise BadTemplate(text)
-            yield _braced(text[dollar + 2 : end], text)
+                raise BadInterpolation(text)
+            yield _parse_braced(text[dollar + 2 : end], text)
             start = end + 1
         else:
             name = _NAME.match(text, dollar + 1)
-            yield Reference(name[0]) if name else "$"
+            yield VariableReference(name[0]) if name else "$"
             start = name.end() if name else dollar + 1
 
 
-def _closing(text: str, brace: int) -> int:
-    """Where the brace at `brace` is closed, counting the `${` inside; -1: nowhere."""
+def _find_closing_brace(text: str, brace: int) -> int:
+    """Return the index of the brace that closes the one at `brace`, or -1."""
     depth = 0
     index = brace
     while index < len(text):
@@ -86,32 +86,36 @@ def _closing(text: str, brace: int) -> int:
     return -1
 
 
-def _braced(inner: str, whole: str) -> Reference:
+def _parse_braced(inner: str, whole: str) -> VariableReference:
     name = _NAME.match(inner)
     if name is None:
-        raise BadTemplate(whole)
+        raise BadInterpolation(whole)
     rest = inner[name.end() :]
     if not rest:
-        return Reference(name[0])
+        return VariableReference(name[0])
     for operator in _OPERATORS:
         if rest.startswith(operator):
-            return Reference(name[0], operator, rest[len(operator) :])
-    raise BadTemplate(whole)
+            return VariableReference(name[0], operator, rest[len(operator) :])
+    raise BadInterpolation(whole)
 
 
 def substitute(text: str, lookup: Lookup, unset: Report | None = None, depth: int = 0) -> str:
-    """`text` with its variables replaced; `unset` hears of names without value or default."""
+    """Return `text` with its variables replaced; call `unset` for those without value or
+    default.
+    """
     if "$" not in text:
         return text
     if depth > MAX_DEPTH:
-        raise BadTemplate(text)
+        raise BadInterpolation(text)
     return "".join(
-        piece if isinstance(piece, str) else _value(piece, lookup, unset, depth)
+        piece if isinstance(piece, str) else _evaluate(piece, lookup, unset, depth)
         for piece in parse(text)
     )
 
 
-def _value(reference: Reference, lookup: Lookup, unset: Report | None, depth: int) -> str:
+def _evaluate(
+    reference: VariableReference, lookup: Lookup, unset: Report | None, depth: int
+) -> str:
     value = lookup(reference.name)
     operator = reference.operator
     if not operator:
@@ -127,20 +131,20 @@ def _value(reference: Reference, lookup: Lookup, unset: Report | None, depth: in
             return argument if there else value or ""
         case _:
             if not there:
-                raise VariableMissing(reference.name, argument)
+                raise RequiredVariableMissing(reference.name, argument)
             return value or ""
 
 
-def references(text: str) -> Iterator[Reference]:
-    """Every variable that `text` mentions, those in defaults included; bad ones are skipped."""
+def list_references(text: str) -> Iterator[VariableReference]:
+    """Yield every variable that `text` mentions, also in defaults; none if it is malformed."""
     if "$" not in text:
         return
     try:
         pieces = list(parse(text))
-    except BadTemplate:
+    except BadInterpolation:
         return
     for piece in pieces:
-        if isinstance(piece, Reference):
+        if isinstance(piece, VariableReference):
             yield piece
             if piece.operator[-1:] in {"-", "+"}:
-                yield from references(piece.argument)
+                yield from list_references(piece.argument)

@@ -13,7 +13,7 @@ _UTF_16 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 def read_yaml_text(content: bytes, file: str) -> str:
-    """Raises InvalidArgument with file and line."""
+    """Decode a Compose file's bytes. Raises InvalidArgument with file and line."""
     try:
         return decode_text(content)
     except NotText as error:
@@ -21,7 +21,7 @@ def read_yaml_text(content: bytes, file: str) -> str:
 
 
 def read_variables_text(content: bytes, file: str) -> str:
-    """With `\\n` for all ends of lines. Raises InvalidArgument."""
+    """Decode an env file's bytes, with all line ends as newlines. Raises InvalidArgument."""
     try:
         text = decode_text(content)
     except NotText as error:

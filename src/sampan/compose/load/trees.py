@@ -19,11 +19,11 @@ from sampan.compose.load.failures import BadKey, FileMissing
 from sampan.compose.load.files import refuse_remote
 from sampan.compose.load.include import Included, apply_include
 from sampan.compose.load.interpolate import interpolate
-from sampan.compose.load.merge import merge, unique
+from sampan.compose.load.merge import drop_redefined, merge
 from sampan.compose.load.origins import Notes
-from sampan.compose.load.paths import Resolver
+from sampan.compose.load.paths import PathResolver
 from sampan.compose.load.text import read_yaml_text
-from sampan.compose.load.yamltree import Document, read_documents
+from sampan.compose.load.yamltree import YamlDocument, read_documents
 from sampan.errors import InvalidArgument
 from sampan.lib.records import Record
 
@@ -42,7 +42,7 @@ class TreeLoader:
         self._options = options
         self._notes = notes
         self._bases: dict[str, Base] = {}
-        self._read: dict[str, list[Document]] = {}
+        self._read: dict[str, list[YamlDocument]] = {}
         self._root = ""
 
     def load(
@@ -52,14 +52,13 @@ class TreeLoader:
         environment: Mapping[str, str],
         trail: tuple[str, ...] = (),
     ) -> dict[str, Any]:
-        """The tree of all files together; raises ComposeError.
-
-        `trail` are the files that include these.
+        """Return the merged tree of the files, which those in `trail` include. Raises
+        ComposeError.
         """
         self._root = self._root or str(directory)
         tree: dict[str, Any] = {}
         for file in files:
-            for document in self._documents(file):
+            for document in self._note_documents(file):
                 try:
                     tree = self._add(tree, document, directory, environment, trail)
                 except BadKey as error:
@@ -68,25 +67,27 @@ class TreeLoader:
             set_defaults(tree)
             check_tree(tree)
             if trail or self._options.resolve_paths:
-                Resolver(self._shown(directory), self._options.home).resolve(tree)
+                PathResolver(self._get_path_base(directory), self._options.home).resolve(tree)
         except BadKey as error:
             raise self._notes.located(error) from error
         return tree
 
-    def _shown(self, directory: FilePath) -> str:
-        """Where paths of files in `directory` begin: without resolving, relative to the project."""
+    def _get_path_base(self, directory: FilePath) -> str:
+        """Return the base for paths in `directory`: relative to the project if paths aren't
+        resolved.
+        """
         if self._options.resolve_paths:
             return str(directory)
         return os.path.relpath(directory, self._root)
 
-    def _documents(self, file: str) -> list[Document]:
+    def _note_documents(self, file: str) -> list[YamlDocument]:
         documents = self.documents(file)
         for document in documents:
             self._notes.add(document)
         return documents
 
-    def documents(self, file: str) -> list[Document]:
-        """Read once; their trees stay as they are."""
+    def documents(self, file: str) -> list[YamlDocument]:
+        """Return a file's YAML documents, which are read once and must not be changed."""
         if file not in self._read:
             self._read[file] = list(read_documents(self.text(file), file))
         return self._read[file]
@@ -105,10 +106,10 @@ class TreeLoader:
             raise InvalidArgument(f"{file} is larger than {MAX_FILE_BYTES >> 20} MB")
         return read_yaml_text(content, file)
 
-    def _raw(
-        self, document: Document, environment: Mapping[str, str]
+    def _interpolate_document(
+        self, document: YamlDocument, environment: Mapping[str, str]
     ) -> tuple[dict[str, Any], bool]:
-        """A copy with variables replaced, and whether lists in it have equal items."""
+        """Return a checked copy of the document's tree, and whether its lists have equal items."""
         tree: Any = document.tree
         if tree is None:
             return {}, False
@@ -121,7 +122,7 @@ class TreeLoader:
         equal = self._check(tree, document, duplicates=True)  # merging drops duplicates
         return tree, equal
 
-    def _check(self, tree: Any, document: Document, *, duplicates: bool = False) -> bool:
+    def _check(self, tree: Any, document: YamlDocument, *, duplicates: bool = False) -> bool:
         try:
             return schema.check(tree, duplicates=duplicates)
         except BadKey as error:
@@ -130,21 +131,22 @@ class TreeLoader:
     def _add(
         self,
         tree: dict[str, Any],
-        document: Document,
+        document: YamlDocument,
         directory: FilePath,
         environment: Mapping[str, str],
         trail: tuple[str, ...],
     ) -> dict[str, Any]:
-        found, equal = self._raw(document, environment)
-        alone = not (tree or equal or "include" in found or _extends(found))
+        """Merge one document, with its `extends` and `include`, over `tree`; return the result."""
+        found, equal = self._interpolate_document(document, environment)
+        alone = not (tree or equal or "include" in found or _has_extends(found))
         resets = tuple(document.resets)
         self._extend(found, document, directory, environment)
         reset(tree, resets)
         trail = (*trail, document.file)
         apply_include(
-            found, directory, environment, trail, lambda each: self._included(each, trail)
+            found, directory, environment, trail, lambda each: self._load_included(each, trail)
         )
-        merged: dict[str, Any] = unique(merge(tree, found))
+        merged: dict[str, Any] = drop_redefined(merge(tree, found))
         if not alone:  # else it is what has been checked
             self._check(merged, document)
         if "version" in merged:
@@ -153,19 +155,19 @@ class TreeLoader:
                 f"{document.file}: the attribute `version` is obsolete, it will be ignored, "
                 "please remove it to avoid potential confusion"
             )
-        return self._canonical(merged)
+        return self._make_canonical(merged)
 
-    def _canonical(self, tree: dict[str, Any]) -> dict[str, Any]:
+    def _make_canonical(self, tree: dict[str, Any]) -> dict[str, Any]:
         run = Canonical(lenient=not self._options.interpolate)
         tree = run.tree(tree)
         for warning in run.warnings:
             self._notes.warn(warning)
         drop_empty(tree)
-        found: dict[str, Any] = unique(tree)
+        found: dict[str, Any] = drop_redefined(tree)
         return found
 
-    def _included(self, included: Included, trail: tuple[str, ...]) -> dict[str, Any]:
-        """Its secrets and configs have the values that variables have there."""
+    def _load_included(self, included: Included, trail: tuple[str, ...]) -> dict[str, Any]:
+        """Load an included project, and note the values that its secrets and configs have there."""
         tree = self.load(included.files, included.directory, included.environment, trail)
         for kind in ("secrets", "configs"):
             for name, value in (tree.get(kind) or {}).items():
@@ -177,7 +179,7 @@ class TreeLoader:
     def _extend(
         self,
         tree: dict[str, Any],
-        document: Document,
+        document: YamlDocument,
         directory: FilePath,
         environment: Mapping[str, str],
     ) -> None:
@@ -187,29 +189,31 @@ class TreeLoader:
         if not isinstance(services, dict):
             raise BadKey(("services",), "services must be a mapping", whole=True)
         here = Base(document.file, services, tuple(document.resets))
-        apply_extends(here, lambda file: self._base(file, directory, environment))
+        apply_extends(here, lambda file: self._load_base(file, directory, environment))
 
-    def _base(self, file: str, directory: FilePath, environment: Mapping[str, str]) -> Base:
-        """The services of a file that another extends: canonical, with absolute paths."""
+    def _load_base(self, file: str, directory: FilePath, environment: Mapping[str, str]) -> Base:
+        """Load the services of a file that another one extends: canonical, with absolute paths."""
         refuse_remote(file)
         place = str(directory / file)
         if place not in self._bases:
             tree: dict[str, Any] = {}
             resets: list[Any] = []
-            for document in self._documents(place):
-                found, _ = self._raw(document, environment)
+            for document in self._note_documents(place):
+                found, _ = self._interpolate_document(document, environment)
                 reset(tree, tuple(document.resets))
                 resets += document.resets
-                tree = self._canonical(unique(merge(tree, found)))
+                tree = self._make_canonical(drop_redefined(merge(tree, found)))
             services = tree.get("services")
             if not isinstance(services, dict):
                 problem = f"cannot extend a service of {place}: no services section"
                 raise BadKey(("services",), problem, whole=True)
-            Resolver(self._shown(FilePath(place).parent), self._options.home).resolve(tree)
+            PathResolver(self._get_path_base(FilePath(place).parent), self._options.home).resolve(
+                tree
+            )
             self._bases[place] = Base(place, services, tuple(resets))
         return self._bases[place]
 
 
-def _extends(tree: dict[str, Any]) -> bool:
+def _has_extends(tree: dict[str, Any]) -> bool:
     services = tree.get("services") or {}
     return any("extends" in service for service in services.values() if isinstance(service, dict))

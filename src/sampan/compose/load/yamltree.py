@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from sampan.compose.load.failures import BadSyntax, Path, dotted
+from sampan.compose.load.failures import BadSyntax, Path, join_path
 from sampan.lib.yamlpackage import yaml
 
 MAX_NODES = 500_000
@@ -37,8 +37,8 @@ _SPECIAL_FLOATS = {".inf": "inf", "+.inf": "inf", "-.inf": "-inf", ".nan": "nan"
 _TAG = "tag:yaml.org,2002:"
 
 
-def _libyaml() -> Any:
-    """None where PyYAML was built without it."""
+def _find_libyaml() -> Any:
+    """Return libyaml's parser class, or None if PyYAML was built without it."""
     with suppress(ImportError):
         return importlib.import_module("yaml.cyaml").CParser
     return None
@@ -54,8 +54,8 @@ class _Pure(yaml.reader.Reader, yaml.scanner.Scanner, yaml.parser.Parser, yaml.c
         yaml.composer.Composer.__init__(self)
 
 
-class _Nodes(_libyaml() or _Pure):  # type: ignore[misc]  # PyYAML has no types
-    """Composes nodes whose tag is empty unless the document gives one."""
+class _Nodes(_find_libyaml() or _Pure):  # type: ignore[misc]  # PyYAML has no types
+    """A composer of nodes whose tag is empty unless the document gives one."""
 
     def resolve(self, kind: object, value: object, implicit: object) -> str:
         return ""
@@ -66,9 +66,10 @@ class _Nodes(_libyaml() or _Pure):  # type: ignore[misc]  # PyYAML has no types
 
 
 class _Redefining(yaml.composer.Composer):  # type: ignore[misc]  # PyYAML has no types
-    """The same nodes, also of a text that gives an anchor's name again: the last one before counts.
+    """A composer that lets a text define an anchor again; the latest definition counts.
 
-    YAML 1.2 allows that, PyYAML refuses it. Slower than `_Nodes`, whose anchors can't be reached.
+    YAML 1.2 allows that, PyYAML refuses it. It is slower than `_Nodes`, whose anchors can't be
+    reached.
     """
 
     def __init__(self, text: str) -> None:
@@ -91,7 +92,7 @@ class _Redefining(yaml.composer.Composer):  # type: ignore[misc]  # PyYAML has n
         return super().compose_node(parent, index)
 
 
-class Document:
+class YamlDocument:
     """One YAML document of a file. `marks` maps paths to lines, `resets` lists tagged paths."""
 
     def __init__(self, file: str) -> None:
@@ -101,13 +102,13 @@ class Document:
         self.resets: list[Path] = []
 
 
-def read_documents(text: str, file: str) -> Iterator[Document]:
-    """The documents of `text`; raises BadSyntax."""
+def read_documents(text: str, file: str) -> Iterator[YamlDocument]:
+    """Yield the documents of `text`. Raises BadSyntax."""
     try:
         try:
-            nodes = list(_nodes(_Nodes(text)))
+            nodes = list(_read_nodes(_Nodes(text)))
         except yaml.composer.ComposerError:
-            nodes = list(_nodes(_Redefining(text)))
+            nodes = list(_read_nodes(_Redefining(text)))
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         problem = error.problem or error.context or "not YAML"
@@ -124,14 +125,14 @@ def read_documents(text: str, file: str) -> Iterator[Document]:
         total += _count_nodes(node, sizes, 0)
         if total > MAX_NODES:
             raise BadSyntax(file, node.start_mark.line + 1, "document contains excessive aliasing")
-        document = Document(file)
+        document = YamlDocument(file)
         builder = _Builder(document)
         tree = builder.build(node, ())
         document.tree = None if tree is _REMOVED else tree
         yield document
 
 
-def _nodes(parser: Any) -> Iterator[Any]:
+def _read_nodes(parser: Any) -> Iterator[Any]:
     try:
         while parser.check_node():
             yield parser.get_node()
@@ -159,7 +160,7 @@ _REMOVED = object()
 
 
 class _Builder:
-    def __init__(self, document: Document) -> None:
+    def __init__(self, document: YamlDocument) -> None:
         self._document = document
         self._above: set[int] = set()
 
@@ -173,20 +174,20 @@ class _Builder:
         if node.tag == "!override":
             self._document.resets.append(path)
         if isinstance(node, yaml.ScalarNode):
-            return self._scalar(node)
+            return self._build_scalar(node)
         if id(node) in self._above:
-            raise self._fail(node, f"anchor at {dotted(path)} contains itself")
+            raise self._fail(node, f"anchor at {join_path(path)} contains itself")
         if len(self._above) > MAX_DEPTH:
             raise self._fail(node, f"values are nested or merged more than {MAX_DEPTH} deep")
         self._above.add(id(node))
         try:
             if isinstance(node, yaml.SequenceNode):
-                return self._sequence(node, path)
-            return self._mapping(node, path)
+                return self._build_sequence(node, path)
+            return self._build_mapping(node, path)
         finally:
             self._above.discard(id(node))
 
-    def _sequence(self, node: Any, path: Path) -> list[Any]:
+    def _build_sequence(self, node: Any, path: Path) -> list[Any]:
         found = []
         for index, item in enumerate(node.value):
             here = (*path, str(index))
@@ -196,7 +197,7 @@ class _Builder:
                 found.append(value)
         return found
 
-    def _mapping(self, node: Any, path: Path) -> dict[str, Any]:
+    def _build_mapping(self, node: Any, path: Path) -> dict[str, Any]:
         found: dict[str, Any] = {}
         lines: dict[str, int] = {}
         merges = []
@@ -205,7 +206,7 @@ class _Builder:
             if key_node.tag in {"", _TAG + "merge"} and getattr(key_node, "value", "") == "<<":
                 merges.append(value_node)
                 continue
-            key = self._key(key_node, path)
+            key = self._build_key(key_node, path)
             if key in lines:
                 raise self._fail(
                     key_node, f'mapping key "{key}" already defined at line {lines[key]}'
@@ -220,7 +221,7 @@ class _Builder:
         return found
 
     def _merge(self, node: Any, path: Path, into: dict[str, Any], lines: dict[str, int]) -> None:
-        """Adds what `into` doesn't have yet; marks of explicit keys stay."""
+        """Add the keys of a `<<` value that the mapping doesn't have itself."""
         sources = node.value if isinstance(node, yaml.SequenceNode) else [node]
         for source in sources:
             if not isinstance(source, yaml.MappingNode):
@@ -229,26 +230,26 @@ class _Builder:
                 if key not in lines:
                     into.setdefault(key, value)
 
-    def _key(self, node: Any, path: Path) -> str:
+    def _build_key(self, node: Any, path: Path) -> str:
         if not isinstance(node, yaml.ScalarNode):
-            raise self._fail(node, f"invalid map key in {dotted(path) or 'the top level'}")
-        value = self._scalar(node)
+            raise self._fail(node, f"invalid map key in {join_path(path) or 'the top level'}")
+        value = self._build_scalar(node)
         if not isinstance(value, str):
-            where = f"in {dotted(path)}" if path else "at top level"
+            where = f"in {join_path(path)}" if path else "at top level"
             raise self._fail(node, f"non-string key {where}: {node.value}")
         return value
 
-    def _scalar(self, node: Any) -> Any:
+    def _build_scalar(self, node: Any) -> Any:
         text: str = node.value
         if node.tag in {"", "!override"}:
-            return plain_scalar(text) if node.style in {None, ""} else text
+            return parse_plain_scalar(text) if node.style in {None, ""} else text
         if node.tag.startswith(_TAG):
             kind = node.tag[len(_TAG) :]
-            value = plain_scalar(text)
+            value = parse_plain_scalar(text)
             if kind == "str":
                 return text
             if kind == "binary":
-                return self._decoded(node)
+                return self._decode_binary(node)
             if kind == "float" and isinstance(value, int) and not isinstance(value, bool):
                 return float(value)
             if {"int": int, "float": float, "bool": bool, "null": type(None)}.get(kind) is type(
@@ -258,7 +259,7 @@ class _Builder:
             raise self._fail(node, f"cannot decode `{text}` as a !!{kind}")
         return text
 
-    def _decoded(self, node: Any) -> str:
+    def _decode_binary(self, node: Any) -> str:
         try:
             content = base64.b64decode(node.value, validate=False)
             return content.decode("utf-8", "surrogateescape")
@@ -266,15 +267,15 @@ class _Builder:
             raise self._fail(node, "!!binary value contains invalid base64 data") from error
 
 
-def plain_scalar(text: str) -> str | int | float | bool | None:
-    """What an unquoted scalar means."""
+def parse_plain_scalar(text: str) -> str | int | float | bool | None:
+    """Return the null, boolean, number or text that an unquoted scalar means."""
     if text in _NULLS:
         return None
     if text in _BOOLS:
         return _BOOLS[text]
     if text[0] in "+-.0123456789":
         if _INT.match(text):
-            return _integer(text)
+            return _parse_integer(text)
         if _FLOAT.match(text):
             return float(text)
         special = _SPECIAL_FLOATS.get(text.lower())
@@ -283,7 +284,7 @@ def plain_scalar(text: str) -> str | int | float | bool | None:
     return text
 
 
-def _integer(text: str) -> int | str:
+def _parse_integer(text: str) -> int | str:
     digits = text.replace("_", "")
     sign = -1 if digits.startswith("-") else 1
     digits = digits.lstrip("+-")

@@ -13,21 +13,21 @@ from sampan.compose.model.scalars import Bytes, Duration, FileMode, Float32
 from sampan.lib.records import Record as BaseRecord
 
 
-class Record(BaseRecord, frozen=True, kw_only=True):
+class ModelRecord(BaseRecord, frozen=True, kw_only=True):
     """The base of all records of the model."""
 
     extensions: Mapping[str, Any] = {}  # foreign content: whatever YAML allows
 
 
-class Ulimit(Record, frozen=True, kw_only=True):
-    """`single` sets both limits and excludes the others."""
+class ServiceUlimit(ModelRecord, frozen=True, kw_only=True):
+    """A ulimit; `single` sets both limits and excludes the others."""
 
     single: int = 0
     soft: int = 0
     hard: int = 0
 
 
-class FileReference(Record, frozen=True, kw_only=True):
+class FileReference(ModelRecord, frozen=True, kw_only=True):
     """A secret or config that a service gets as a file; source is its key at the top level."""
 
     source: str = ""
@@ -37,12 +37,12 @@ class FileReference(Record, frozen=True, kw_only=True):
     mode: FileMode | None = None
 
 
-class SshKey(Record, frozen=True, kw_only=True):
+class SshKey(ModelRecord, frozen=True, kw_only=True):
     id: str = ""
     path: str = ""
 
 
-class Build(Record, frozen=True, kw_only=True):
+class BuildSection(ModelRecord, frozen=True, kw_only=True):
     context: str = ""
     dockerfile: str = ""
     dockerfile_inline: str = ""
@@ -65,12 +65,12 @@ class Build(Record, frozen=True, kw_only=True):
     secrets: tuple[FileReference, ...] = ()
     shm_size: Bytes = Bytes(0)
     tags: tuple[str, ...] = ()
-    ulimits: Mapping[str, Ulimit] = {}
+    ulimits: Mapping[str, ServiceUlimit] = {}
     platforms: tuple[str, ...] = ()
     privileged: bool = False
 
 
-class Hook(Record, frozen=True, kw_only=True):
+class LifecycleHook(ModelRecord, frozen=True, kw_only=True):
     """A command run in a container at a moment of its life (post_start, pre_stop, watch exec)."""
 
     command: tuple[str, ...] | None = None
@@ -80,62 +80,62 @@ class Hook(Record, frozen=True, kw_only=True):
     environment: Mapping[str, str | None] = {}
 
 
-class StartHook(Hook, frozen=True, kw_only=True):
+class StartHook(LifecycleHook, frozen=True, kw_only=True):
     """A hook before the start, which runs in a container of its own (newest schema only)."""
 
     image: str = ""
     per_replica: bool = False
 
 
-class WatchRule(Record, frozen=True, kw_only=True):
+class WatchRule(ModelRecord, frozen=True, kw_only=True):
     path: str = ""
     action: str = ""
     target: str = ""
-    exec: Hook = Hook()
+    exec: LifecycleHook = LifecycleHook()
     include: tuple[str, ...] = ()
     ignore: tuple[str, ...] = ()
     initial_sync: bool = False
 
 
-class Develop(Record, frozen=True, kw_only=True):
+class Develop(ModelRecord, frozen=True, kw_only=True):
     watch: tuple[WatchRule, ...] = ()
 
 
-class WeightDevice(Record, frozen=True, kw_only=True):
+class BlkioWeight(ModelRecord, frozen=True, kw_only=True):
     path: str = ""
     weight: int = 0
 
 
-class ThrottleDevice(Record, frozen=True, kw_only=True):
+class BlkioRate(ModelRecord, frozen=True, kw_only=True):
     path: str = ""
     rate: Bytes = Bytes(0)
 
 
-class BlkioConfig(Record, frozen=True, kw_only=True):
+class BlkioConfig(ModelRecord, frozen=True, kw_only=True):
     weight: int = 0
-    weight_device: tuple[WeightDevice, ...] = ()
-    device_read_bps: tuple[ThrottleDevice, ...] = ()
-    device_read_iops: tuple[ThrottleDevice, ...] = ()
-    device_write_bps: tuple[ThrottleDevice, ...] = ()
-    device_write_iops: tuple[ThrottleDevice, ...] = ()
+    weight_device: tuple[BlkioWeight, ...] = ()
+    device_read_bps: tuple[BlkioRate, ...] = ()
+    device_read_iops: tuple[BlkioRate, ...] = ()
+    device_write_bps: tuple[BlkioRate, ...] = ()
+    device_write_iops: tuple[BlkioRate, ...] = ()
 
 
-class CredentialSpec(Record, frozen=True, kw_only=True):
+class CredentialSpec(ModelRecord, frozen=True, kw_only=True):
     config: str = ""
     file: str = ""
     registry: str = ""
 
 
-class DependsOn(Record, frozen=True, kw_only=True):
-    """`condition` is service_started, service_healthy or service_completed_successfully."""
+class DependsOn(ModelRecord, frozen=True, kw_only=True):
+    """A dependency, on service_started, service_healthy or service_completed_successfully."""
 
     condition: str = ""
     restart: bool = False
     required: bool = True
 
 
-class DeviceRequest(Record, frozen=True, kw_only=True):
-    """`count` -1 means all."""
+class RequestedDevices(ModelRecord, frozen=True, kw_only=True):
+    """A request for devices; `count` -1 means all."""
 
     capabilities: tuple[str, ...] = ()
     driver: str = ""
@@ -144,29 +144,29 @@ class DeviceRequest(Record, frozen=True, kw_only=True):
     options: Mapping[str, str] = {}
 
 
-class DiscreteResource(Record, frozen=True, kw_only=True):
+class DiscreteAmount(ModelRecord, frozen=True, kw_only=True):
     kind: str = ""
     value: int = 0
 
 
-class GenericResource(Record, frozen=True, kw_only=True):
-    discrete_resource_spec: DiscreteResource | None = None
+class GenericAmount(ModelRecord, frozen=True, kw_only=True):
+    discrete_resource_spec: DiscreteAmount | None = None
 
 
-class Resource(Record, frozen=True, kw_only=True):
+class ResourceAmounts(ModelRecord, frozen=True, kw_only=True):
     cpus: Float32 = Float32(0)
     memory: Bytes = Bytes(0)
     pids: int = 0
-    devices: tuple[DeviceRequest, ...] = ()
-    generic_resources: tuple[GenericResource, ...] = ()
+    devices: tuple[RequestedDevices, ...] = ()
+    generic_resources: tuple[GenericAmount, ...] = ()
 
 
-class Resources(Record, frozen=True, kw_only=True):
-    limits: Resource | None = None
-    reservations: Resource | None = None
+class DeployResources(ModelRecord, frozen=True, kw_only=True):
+    limits: ResourceAmounts | None = None
+    reservations: ResourceAmounts | None = None
 
 
-class UpdateConfig(Record, frozen=True, kw_only=True):
+class UpdateConfig(ModelRecord, frozen=True, kw_only=True):
     parallelism: int | None = None
     delay: Duration = Duration(0)
     failure_action: str = ""
@@ -175,54 +175,54 @@ class UpdateConfig(Record, frozen=True, kw_only=True):
     order: str = ""
 
 
-class RestartPolicy(Record, frozen=True, kw_only=True):
+class RestartPolicy(ModelRecord, frozen=True, kw_only=True):
     condition: str = ""
     delay: Duration | None = None
     max_attempts: int | None = None
     window: Duration | None = None
 
 
-class PlacementPreference(Record, frozen=True, kw_only=True):
+class SpreadPreference(ModelRecord, frozen=True, kw_only=True):
     spread: str = ""
 
 
-class Placement(Record, frozen=True, kw_only=True):
+class DeployPlacement(ModelRecord, frozen=True, kw_only=True):
     constraints: tuple[str, ...] = ()
-    preferences: tuple[PlacementPreference, ...] = ()
+    preferences: tuple[SpreadPreference, ...] = ()
     max_replicas_per_node: int = 0
 
 
-class Deploy(Record, frozen=True, kw_only=True):
+class Deploy(ModelRecord, frozen=True, kw_only=True):
     mode: str = ""
     replicas: int | None = None
     labels: Mapping[str, str] = {}
     update_config: UpdateConfig | None = None
     rollback_config: UpdateConfig | None = None
-    resources: Resources = Resources()
+    resources: DeployResources = DeployResources()
     restart_policy: RestartPolicy | None = None
-    placement: Placement = Placement()
+    placement: DeployPlacement = DeployPlacement()
     endpoint_mode: str = ""
 
 
-class DeviceMapping(Record, frozen=True, kw_only=True):
+class ServiceDevice(ModelRecord, frozen=True, kw_only=True):
     source: str = ""
     target: str = ""
     permissions: str = ""
 
 
-class Provider(Record, frozen=True, kw_only=True):
+class ServiceProvider(ModelRecord, frozen=True, kw_only=True):
     type: str = ""
     options: Mapping[str, tuple[str, ...]] = {}
 
 
-class EnvFile(Record, frozen=True, kw_only=True):
+class EnvFile(ModelRecord, frozen=True, kw_only=True):
     path: str = ""
     required: bool = True
     format: str = ""
 
 
-class Healthcheck(Record, frozen=True, kw_only=True):
-    """`test` begins with CMD, CMD-SHELL or NONE; empty means the image's own."""
+class Healthcheck(ModelRecord, frozen=True, kw_only=True):
+    """A health check; `test` begins with CMD, CMD-SHELL or NONE, or is empty for the image's."""
 
     test: tuple[str, ...] = ()
     timeout: Duration | None = None
@@ -233,17 +233,17 @@ class Healthcheck(Record, frozen=True, kw_only=True):
     disable: bool = False
 
 
-class Logging(Record, frozen=True, kw_only=True):
+class Logging(ModelRecord, frozen=True, kw_only=True):
     driver: str = ""
     options: Mapping[str, str] = {}
 
 
-class ServiceModel(Record, frozen=True, kw_only=True):
+class ServiceModel(ModelRecord, frozen=True, kw_only=True):
     endpoint_var: str = ""
     model_var: str = ""
 
 
-class NetworkAttachment(Record, frozen=True, kw_only=True):
+class NetworkAttachment(ModelRecord, frozen=True, kw_only=True):
     aliases: tuple[str, ...] = ()
     driver_opts: Mapping[str, str] = {}
     gw_priority: int = 0
@@ -255,8 +255,8 @@ class NetworkAttachment(Record, frozen=True, kw_only=True):
     priority: int = 0
 
 
-class Port(Record, frozen=True, kw_only=True):
-    """`published` is text: empty (any port), a port, or a range of which one is taken."""
+class ServicePort(ModelRecord, frozen=True, kw_only=True):
+    """A port; `published` is empty (any port), a port, or a range of which one is taken."""
 
     name: str = ""
     mode: str = ""
@@ -267,32 +267,33 @@ class Port(Record, frozen=True, kw_only=True):
     app_protocol: str = ""
 
 
-class BindOptions(Record, frozen=True, kw_only=True):
+class BindOptions(ModelRecord, frozen=True, kw_only=True):
     selinux: str = ""
     propagation: str = ""
     create_host_path: bool = False
     recursive: str = ""
 
 
-class VolumeOptions(Record, frozen=True, kw_only=True):
+class VolumeOptions(ModelRecord, frozen=True, kw_only=True):
     labels: Mapping[str, str] = {}
     nocopy: bool = False
     subpath: str = ""
 
 
-class TmpfsOptions(Record, frozen=True, kw_only=True):
+class TmpfsSettings(ModelRecord, frozen=True, kw_only=True):
     size: Bytes = Bytes(0)
     mode: int = 0
 
 
-class ImageOptions(Record, frozen=True, kw_only=True):
+class ImageOptions(ModelRecord, frozen=True, kw_only=True):
     subpath: str = ""
 
 
-class VolumeMount(Record, frozen=True, kw_only=True):
-    """`type` is volume, bind, tmpfs, image, npipe or cluster; a volume without source is anonymous.
+class VolumeMount(ModelRecord, frozen=True, kw_only=True):
+    """A mount of type volume, bind, tmpfs, image, npipe or cluster.
 
-    The source of a named volume is its key at the top level, that of a bind an absolute path.
+    The source of a named volume is its key at the top level, that of a bind an absolute path. A
+    volume without source is anonymous.
     """
 
     type: str = ""
@@ -302,5 +303,5 @@ class VolumeMount(Record, frozen=True, kw_only=True):
     consistency: str = ""
     bind: BindOptions | None = None
     volume: VolumeOptions | None = None
-    tmpfs: TmpfsOptions | None = None
+    tmpfs: TmpfsSettings | None = None
     image: ImageOptions | None = None

@@ -12,7 +12,7 @@ import io
 from functools import cmp_to_key
 from typing import Any
 
-from sampan.compose.load.yamltree import plain_scalar
+from sampan.compose.load.yamltree import parse_plain_scalar
 from sampan.lib.gofloat import format_float
 from sampan.lib.jsontext import encode
 from sampan.lib.latepattern import late
@@ -39,11 +39,11 @@ _BINARY = "tag:yaml.org,2002:binary"
 
 
 def to_json(value: Any, *, compact: bool = False, step: int = 2) -> str:
-    return _json(value, None if compact else "", " " * step)
+    return _encode_json(value, None if compact else "", " " * step)
 
 
-def _json(value: Any, indent: str | None, step: str) -> str:
-    """`indent` is the text before this level; None: everything on one line."""
+def _encode_json(value: Any, indent: str | None, step: str) -> str:
+    """Encode a value; `indent` is the text before this level, or None for a single line."""
     if isinstance(value, str):
         text = encode(value)
         if text.isascii() and not ("<" in text or ">" in text or "&" in text):
@@ -61,11 +61,11 @@ def _json(value: Any, indent: str | None, step: str) -> str:
     if isinstance(value, dict):
         colon = ":" if indent is None else ": "
         items = [
-            f"{_json(key, None, step)}{colon}{_json(item, below, step)}"
+            f"{_encode_json(key, None, step)}{colon}{_encode_json(item, below, step)}"
             for key, item in value.items()
         ]
     else:
-        items = [_json(item, below, step) for item in value]
+        items = [_encode_json(item, below, step) for item in value]
     if indent is None:
         return ends[0] + ",".join(items) + ends[1]
     inner = f",\n{below}".join(items)
@@ -79,7 +79,7 @@ class _Emitter(yaml.emitter.Emitter):  # type: ignore[misc]  # PyYAML has no typ
         super().increase_indent(flow, False)
 
     def analyze_scalar(self, scalar: str) -> Any:
-        """Tabs don't forbid a literal block."""
+        """Analyse a scalar as PyYAML does, but allow tabs in a literal block."""
         found = super().analyze_scalar(scalar)
         if "\t" in scalar:
             found.allow_block = super().analyze_scalar(scalar.replace("\t", "-")).allow_block
@@ -94,7 +94,7 @@ class _Emitter(yaml.emitter.Emitter):  # type: ignore[misc]  # PyYAML has no typ
 
 
 def to_yaml(value: Any, *, sort: bool = False, step: int = 2) -> str:
-    """`sort` orders mappings as Go's YAML encoder orders its maps."""
+    """Encode a value as YAML; `sort` orders keys as Go's YAML encoder does."""
     stream = io.StringIO()
     emitter = _Emitter(stream, indent=step, width=float("inf"), allow_unicode=True)
     emitter.emit(yaml.StreamStartEvent())
@@ -122,13 +122,13 @@ def _emit(emitter: Any, value: Any, sort: bool) -> None:
         text = base64.b64encode(value.encode("utf-8", "surrogateescape")).decode()
         emitter.emit(yaml.ScalarEvent(None, _BINARY, (False, False), text))
     else:
-        text, style = _scalar(value)
+        text, style = _format_scalar(value)
         emitter.emit(yaml.ScalarEvent(None, _STR, (True, True), text, style=style))
 
 
-def _scalar(value: Any) -> tuple[str, str | None]:
+def _format_scalar(value: Any) -> tuple[str, str | None]:
     if isinstance(value, str):
-        return value, _style(value)
+        return value, _choose_style(value)
     if value is None:
         return "null", None
     if isinstance(value, bool):
@@ -136,9 +136,9 @@ def _scalar(value: Any) -> tuple[str, str | None]:
     return (format_float(value) if isinstance(value, float) else str(value)), None
 
 
-def _style(text: str) -> str | None:
+def _choose_style(text: str) -> str | None:
     ambiguous = (
-        not isinstance(plain_scalar(text), str)
+        not isinstance(parse_plain_scalar(text), str)
         or text in _OLD_BOOLS
         or any(sign > _LAST_BMP for sign in text)
         or _BASE60.match(text)
@@ -150,7 +150,7 @@ def _style(text: str) -> str | None:
 
 
 def compare_keys(left: str, right: str) -> int:
-    """Go's order of map keys: digits by their value, letters behind everything else."""
+    """Compare map keys in Go's order: digits by their value, letters behind everything else."""
     digits = False
     for index, (a, b) in enumerate(zip(left, right, strict=False)):
         if a == b:

@@ -5,10 +5,10 @@ on with the other's project without recreating anything: the SHA-256 of the reco
 without what doesn't concern a running container.
 """
 
-from sampan.compose.model.attributes import Record
+from sampan.compose.model.attributes import ModelRecord
 from sampan.compose.model.encode import to_json
-from sampan.compose.model.model import Network, Service, Volume
-from sampan.compose.model.render import record_json
+from sampan.compose.model.model import ComposeNetwork, ComposeService, ComposeVolume
+from sampan.compose.model.render import render_record
 from sampan.lib.records import replace
 
 TYPE_CHECKING = False
@@ -21,8 +21,8 @@ else:
         from hashlib import sha256
 
 
-def service_hash(service: Service) -> str:
-    """Build, pull policy, number, dependencies and profiles don't count."""
+def hash_service(service: ComposeService) -> str:
+    """Hash a service without its build, pull policy, replicas, dependencies and profiles."""
     deploy = replace(service.deploy, replicas=None) if service.deploy else None
     return _hash(
         replace(
@@ -38,14 +38,14 @@ def service_hash(service: Service) -> str:
     )
 
 
-def network_hash(network: Network) -> str:
-    """The address pools' driver options don't count: Docker Compose doesn't keep them."""
+def hash_network(network: ComposeNetwork) -> str:
+    """Hash a network without its IPAM options, which Docker Compose doesn't keep."""
     return _hash(replace(network, ipam=replace(network.ipam, options={})))
 
 
-def volume_hash(volume: Volume) -> str:
+def hash_volume(volume: ComposeVolume) -> str:
     return _hash(replace(volume, driver=volume.driver or "local"))
 
 
-def _hash(record: Record) -> str:
-    return sha256(to_json(record_json(record), compact=True).encode()).hexdigest()
+def _hash(record: ModelRecord) -> str:
+    return sha256(to_json(render_record(record), compact=True).encode()).hexdigest()

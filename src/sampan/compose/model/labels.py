@@ -7,7 +7,7 @@ was made to take another one's place, and `SLUG` a one-off one.
 
 from collections.abc import Mapping
 
-from sampan.compose.model.model import Project, Service
+from sampan.compose.model.model import ComposeService, Project
 
 PREFIX = "com.docker.compose."
 PROJECT = f"{PREFIX}project"
@@ -30,8 +30,8 @@ VOLUME = f"{PREFIX}volume"
 COMPOSE_VERSION = "2.40.3"
 
 
-def dependencies_text(service: Service) -> str:
-    """ "db:service_healthy:true,cache:service_started:false"."""
+def format_dependencies(service: ComposeService) -> str:
+    """Return the label's value, such as "db:service_healthy:true,cache:service_started:false"."""
     return ",".join(
         f"{name}:{dependency.condition}:{str(dependency.restart).lower()}"
         for name, dependency in service.depends_on.items()
@@ -39,7 +39,7 @@ def dependencies_text(service: Service) -> str:
 
 
 def parse_dependencies(text: str) -> dict[str, tuple[str, bool]]:
-    """Condition and restart by service, read back from the label."""
+    """Return condition and restart by service, from the label's value."""
     found = {}
     for entry in filter(None, text.split(",")):
         name, _, rest = entry.partition(":")
@@ -48,10 +48,16 @@ def parse_dependencies(text: str) -> dict[str, tuple[str, bool]]:
     return found
 
 
-def container_labels(
-    project: Project, service: Service, *, number: int, slug: str, config_hash: str, image: str
+def make_container_labels(
+    project: Project,
+    service: ComposeService,
+    *,
+    number: int,
+    slug: str,
+    config_hash: str,
+    image: str,
 ) -> dict[str, str]:
-    """All labels of a container: the service's own and Compose's. One-off ones have a slug."""
+    """Return the service's own labels plus Compose's; a `slug` marks a one-off container."""
     labels = {
         **service.labels,
         PROJECT: project.name,
@@ -61,7 +67,7 @@ def container_labels(
         CONFIG_FILES: ",".join(map(str, project.files)),
         ONEOFF: "True" if slug else "False",
         CONFIG_HASH: config_hash,
-        DEPENDENCIES: dependencies_text(service),
+        DEPENDENCIES: format_dependencies(service),
     }
     if project.env_files:
         labels[ENVIRONMENT_FILE] = ",".join(map(str, project.env_files))
@@ -74,10 +80,10 @@ def container_labels(
     return labels
 
 
-def resource_labels(
+def make_resource_labels(
     project: str, kind: str, key: str, config_hash: str, own: Mapping[str, str]
 ) -> dict[str, str]:
-    """Of a network (`kind` NETWORK) or a volume (VOLUME)."""
+    """Return the labels of a network (`kind` NETWORK) or of a volume (VOLUME)."""
     return {
         **own,
         kind: key,

@@ -16,37 +16,37 @@ from typing import Any
 
 from sampan.compose.model.attributes import (
     BlkioConfig,
-    Build,
+    BuildSection,
     CredentialSpec,
     DependsOn,
     Deploy,
     Develop,
-    DeviceMapping,
-    DeviceRequest,
     EnvFile,
     FileReference,
     Healthcheck,
-    Hook,
+    LifecycleHook,
     Logging,
+    ModelRecord,
     NetworkAttachment,
-    Port,
-    Provider,
-    Record,
+    RequestedDevices,
+    ServiceDevice,
     ServiceModel,
+    ServicePort,
+    ServiceProvider,
+    ServiceUlimit,
     StartHook,
-    Ulimit,
     VolumeMount,
 )
 from sampan.compose.model.scalars import Bytes, Duration, Float32
 from sampan.lib.records import Record as BaseRecord
 
 
-class Service(Record, frozen=True, kw_only=True):
+class ComposeService(ModelRecord, frozen=True, kw_only=True):
     name: str
     profiles: tuple[str, ...] = ()
     annotations: Mapping[str, str] = {}
     attach: bool | None = None
-    build: Build | None = None
+    build: BuildSection | None = None
     develop: Develop | None = None
     blkio_config: BlkioConfig | None = None
     cap_add: tuple[str, ...] = ()
@@ -69,20 +69,20 @@ class Service(Record, frozen=True, kw_only=True):
     depends_on: Mapping[str, DependsOn] = {}
     deploy: Deploy | None = None
     device_cgroup_rules: tuple[str, ...] = ()
-    devices: tuple[DeviceMapping, ...] = ()
+    devices: tuple[ServiceDevice, ...] = ()
     dns: tuple[str, ...] = ()
     dns_opt: tuple[str, ...] = ()
     dns_search: tuple[str, ...] = ()
     domainname: str = ""
     entrypoint: tuple[str, ...] | None = None  # None: the image's; (): cleared
-    provider: Provider | None = None
+    provider: ServiceProvider | None = None
     environment: Mapping[str, str | None] = {}  # env_file is already merged in
     env_file: tuple[EnvFile, ...] = ()
     expose: tuple[str, ...] = ()
     external_links: tuple[str, ...] = ()
     extra_hosts: Mapping[str, tuple[str, ...]] = {}
     group_add: tuple[str, ...] = ()
-    gpus: tuple[DeviceRequest, ...] = ()
+    gpus: tuple[RequestedDevices, ...] = ()
     hostname: str = ""
     healthcheck: Healthcheck | None = None
     image: str = ""
@@ -106,7 +106,7 @@ class Service(Record, frozen=True, kw_only=True):
     pid: str = ""
     pids_limit: int = 0
     platform: str = ""
-    ports: tuple[Port, ...] = ()
+    ports: tuple[ServicePort, ...] = ()
     privileged: bool = False
     pull_policy: str = ""
     pull_refresh_after: str = ""
@@ -124,7 +124,7 @@ class Service(Record, frozen=True, kw_only=True):
     sysctls: Mapping[str, str] = {}
     tmpfs: tuple[str, ...] = ()
     tty: bool = False
-    ulimits: Mapping[str, Ulimit] = {}
+    ulimits: Mapping[str, ServiceUlimit] = {}
     use_api_socket: bool = False
     user: str = ""
     userns_mode: str = ""
@@ -133,12 +133,12 @@ class Service(Record, frozen=True, kw_only=True):
     volumes_from: tuple[str, ...] = ()
     working_dir: str = ""
     pre_start: tuple[StartHook, ...] = ()
-    post_start: tuple[Hook, ...] = ()
-    pre_stop: tuple[Hook, ...] = ()
+    post_start: tuple[LifecycleHook, ...] = ()
+    pre_stop: tuple[LifecycleHook, ...] = ()
 
     @property
     def replicas(self) -> int:
-        """How many containers are wanted."""
+        """Return how many containers are wanted."""
         if self.scale is not None:
             return self.scale
         if self.deploy is not None and self.deploy.replicas is not None:
@@ -146,7 +146,7 @@ class Service(Record, frozen=True, kw_only=True):
         return 1
 
     def networks_by_priority(self) -> list[str]:
-        """Keys of the networks, highest priority first, names decide among equals."""
+        """Return the keys of the networks, highest priority first, equal ones by name."""
 
         def rank(key: str) -> tuple[int, str]:
             attachment = self.networks[key]
@@ -155,20 +155,20 @@ class Service(Record, frozen=True, kw_only=True):
         return sorted(self.networks, key=rank)
 
 
-class IpamPool(Record, frozen=True, kw_only=True):
+class IpamPool(ModelRecord, frozen=True, kw_only=True):
     subnet: str = ""
     gateway: str = ""
     ip_range: str = ""
     aux_addresses: Mapping[str, str] = {}
 
 
-class Ipam(Record, frozen=True, kw_only=True):
+class Ipam(ModelRecord, frozen=True, kw_only=True):
     driver: str = ""
     config: tuple[IpamPool, ...] = ()
     options: Mapping[str, str] = {}
 
 
-class Network(Record, frozen=True, kw_only=True):
+class ComposeNetwork(ModelRecord, frozen=True, kw_only=True):
     name: str = ""
     driver: str = ""
     driver_opts: Mapping[str, str] = {}
@@ -181,7 +181,7 @@ class Network(Record, frozen=True, kw_only=True):
     enable_ipv6: bool | None = None
 
 
-class Volume(Record, frozen=True, kw_only=True):
+class ComposeVolume(ModelRecord, frozen=True, kw_only=True):
     name: str = ""
     driver: str = ""
     driver_opts: Mapping[str, str] = {}
@@ -189,7 +189,7 @@ class Volume(Record, frozen=True, kw_only=True):
     labels: Mapping[str, str] = {}
 
 
-class FileObject(Record, frozen=True, kw_only=True):
+class FileObject(ModelRecord, frozen=True, kw_only=True):
     """A secret or config: its content comes from a file, a variable, inline, or is external.
 
     `content` of a variable is already filled in; it is never written out again.
@@ -206,7 +206,7 @@ class FileObject(Record, frozen=True, kw_only=True):
     template_driver: str = ""
 
 
-class Model(Record, frozen=True, kw_only=True):
+class Model(ModelRecord, frozen=True, kw_only=True):
     name: str = ""
     model: str = ""
     context_size: int = 0
@@ -219,18 +219,18 @@ class Project(BaseRecord, frozen=True, kw_only=True):
     files: tuple[str, ...] = ()  # absolute (or `-`), in the order in which they were merged
     env_files: tuple[str, ...] = ()  # those given by option, as given; not the default `.env`
     environment: Mapping[str, str] = {}  # what interpolation saw
-    services: Mapping[str, Service] = {}
-    networks: Mapping[str, Network] = {}
-    volumes: Mapping[str, Volume] = {}
+    services: Mapping[str, ComposeService] = {}
+    networks: Mapping[str, ComposeNetwork] = {}
+    volumes: Mapping[str, ComposeVolume] = {}
     secrets: Mapping[str, FileObject] = {}
     configs: Mapping[str, FileObject] = {}
     models: Mapping[str, Model] = {}
     extensions: Mapping[str, Any] = {}
     profiles: tuple[str, ...] = ()  # those that are on
-    disabled_services: Mapping[str, Service] = {}
+    disabled_services: Mapping[str, ComposeService] = {}
     warnings: tuple[str, ...] = ()  # to print, in order
     version: str = ""  # of the file's format, which only stacks still look at
     separator: str = "-"  # within names of containers and images; Compose 1 had "_"
 
-    def all_services(self) -> dict[str, Service]:
+    def all_services(self) -> dict[str, ComposeService]:
         return {**self.disabled_services, **self.services}

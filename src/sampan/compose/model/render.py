@@ -12,70 +12,76 @@ from functools import cache, cmp_to_key
 from typing import Any
 
 from sampan.compose.model.attributes import (
+    BlkioRate,
+    BlkioWeight,
     DependsOn,
-    DiscreteResource,
+    DiscreteAmount,
     EnvFile,
-    Hook,
-    Record,
+    LifecycleHook,
+    ModelRecord,
+    ServiceUlimit,
     SshKey,
     StartHook,
-    ThrottleDevice,
-    Ulimit,
     WatchRule,
-    WeightDevice,
 )
 from sampan.compose.model.encode import compare_keys
-from sampan.compose.model.model import FileObject, Project, Service
+from sampan.compose.model.model import ComposeService, FileObject, Project
 from sampan.compose.model.scalars import Bytes, Duration, FileMode, Float32
 from sampan.lib.records import defaults, replace
 
 _ALWAYS = {
     (WatchRule, "path"),
     (WatchRule, "action"),
-    (WeightDevice, "path"),
-    (WeightDevice, "weight"),
-    (ThrottleDevice, "path"),
-    (ThrottleDevice, "rate"),
-    (DiscreteResource, "kind"),
-    (DiscreteResource, "value"),
+    (BlkioWeight, "path"),
+    (BlkioWeight, "weight"),
+    (BlkioRate, "path"),
+    (BlkioRate, "rate"),
+    (DiscreteAmount, "kind"),
+    (DiscreteAmount, "value"),
     (DependsOn, "required"),
     (EnvFile, "required"),
 }
 _ALWAYS_JSON = {
-    (Service, "command"),
-    (Service, "entrypoint"),
-    (Hook, "command"),
+    (ComposeService, "command"),
+    (ComposeService, "entrypoint"),
+    (LifecycleHook, "command"),
     (StartHook, "command"),
 }
-_TITLED_JSON = (WeightDevice, ThrottleDevice)  # Docker Compose names no keys for their JSON
+_TITLED_JSON = (BlkioWeight, BlkioRate)  # Docker Compose names no keys for their JSON
 _RESOURCES = ("networks", "volumes", "secrets", "configs")
 
 
-def project_json(project: Project) -> dict[str, Any]:
-    """Keys sorted, as everywhere below where Docker Compose has a Go map."""
-    found: dict[str, Any] = {"name": project.name, "services": _plain(project.services, True)}
+def render_for_json(project: Project) -> dict[str, Any]:
+    """Return the project as plain values in the shape of Docker Compose's JSON, keys sorted."""
+    found: dict[str, Any] = {
+        "name": project.name,
+        "services": _render_value(project.services, True),
+    }
     for kind in _RESOURCES:
         if getattr(project, kind):
-            found[kind] = _plain(getattr(project, kind), True)
-    found |= _plain(project.extensions, True)
+            found[kind] = _render_value(getattr(project, kind), True)
+    found |= _render_value(project.extensions, True)
     return dict(sorted(found.items()))
 
 
-def project_yaml(project: Project) -> dict[str, Any]:
-    found: dict[str, Any] = {"name": project.name, "services": _plain(project.services, False)}
+def render_for_yaml(project: Project) -> dict[str, Any]:
+    found: dict[str, Any] = {
+        "name": project.name,
+        "services": _render_value(project.services, False),
+    }
     for kind in (*_RESOURCES, "models"):
         if getattr(project, kind):
-            found[kind] = _plain(getattr(project, kind), False)
-    found |= _plain(project.extensions, False)
+            found[kind] = _render_value(getattr(project, kind), False)
+    found |= _render_value(project.extensions, False)
     return found
 
 
-def record_json(record: Record) -> dict[str, Any]:
-    found: dict[str, Any] = _plain(record, True)
+def render_record(record: ModelRecord) -> dict[str, Any]:
+    found: dict[str, Any] = _render_value(record, True)
     return found
 
 
-def _plain(value: Any, json: bool) -> Any:
+def _render_value(value: Any, json: bool) -> Any:
     if value is None or isinstance(value, str | bool):
         return value
     if isinstance(value, Bytes):
@@ -83,19 +89,19 @@ def _plain(value: Any, json: bool) -> Any:
     if isinstance(value, Duration | FileMode):
         return str(value)
     if isinstance(value, Float32):
-        return _number(str(value))
-    if isinstance(value, Record):
+        return _parse_number(str(value))
+    if isinstance(value, ModelRecord):
         special = _SPECIAL.get(type(value))
-        return special(value, json) if special else _fields(value, json)
+        return special(value, json) if special else _render_fields(value, json)
     if isinstance(value, Mapping):
         keys = sorted(value) if json else sorted(value, key=cmp_to_key(compare_keys))
-        return {key: _plain(value[key], json) for key in keys}
+        return {key: _render_value(value[key], json) for key in keys}
     if isinstance(value, tuple | list):
-        return [_plain(each, json) for each in value]
+        return [_render_value(each, json) for each in value]
     return value
 
 
-def _number(text: str) -> int | float:
+def _parse_number(text: str) -> int | float:
     try:
         return int(text)
     except ValueError:
@@ -103,69 +109,69 @@ def _number(text: str) -> int | float:
 
 
 @cache
-def _defaults(kind: type[Record]) -> tuple[tuple[str, Any], ...]:
-    """The record's own fields with what they are when nothing was given."""
+def _list_defaults(kind: type[ModelRecord]) -> tuple[tuple[str, Any], ...]:
+    """Return the record's own fields with their default values."""
     return tuple((name, default) for name, default in defaults(kind) if name != "extensions")
 
 
-def _fields(record: Record, json: bool) -> dict[str, Any]:
+def _render_fields(record: ModelRecord, json: bool) -> dict[str, Any]:
     kind = type(record)
     found: dict[str, Any] = {}
-    for name, default in _defaults(kind):  # type: ignore[arg-type]  # mypy: the instances' __hash__
+    for name, default in _list_defaults(kind):  # type: ignore[arg-type]  # mypy: the instances' __hash__
         value = getattr(record, name)
-        if kind is Service and name == "name":
+        if kind is ComposeService and name == "name":
             continue
-        if not _shown(kind, name, value, default, json):
+        if not _is_shown(kind, name, value, default, json):
             continue
         key = name.title() if json and kind in _TITLED_JSON else name
-        found[key] = _hosts(value) if name == "extra_hosts" else _plain(value, json)
+        found[key] = _render_hosts(value) if name == "extra_hosts" else _render_value(value, json)
     if not json:
-        found |= _plain(record.extensions, json)
+        found |= _render_value(record.extensions, json)
     return found
 
 
-def _shown(kind: type[Record], name: str, value: Any, default: Any, json: bool) -> bool:
+def _is_shown(kind: type[ModelRecord], name: str, value: Any, default: Any, json: bool) -> bool:
     if (kind, name) in _ALWAYS or (json and (kind, name) in _ALWAYS_JSON):
         return True
     if default is None:
         return value is not None
-    if isinstance(default, Record):
+    if isinstance(default, ModelRecord):
         return json or value != default
     return bool(value)
 
 
-def _hosts(value: Mapping[str, tuple[str, ...]]) -> list[str]:
+def _render_hosts(value: Mapping[str, tuple[str, ...]]) -> list[str]:
     return sorted(f"{name}={address}" for name, each in value.items() for address in each)
 
 
-def _env_file(record: Any, json: bool) -> Any:
+def _render_env_file(record: Any, json: bool) -> Any:
     if record.required:
         return record.path
-    return _fields(record, json) if json else {"path": record.path, "required": False}
+    return _render_fields(record, json) if json else {"path": record.path, "required": False}
 
 
-def _ssh(record: Any, json: bool) -> Any:
+def _render_ssh(record: Any, json: bool) -> Any:
     if not record.path:
         return record.id
     return f"{record.id}={record.path}" if json else f"{record.id}: {record.path}"
 
 
-def _ulimit(record: Any, json: bool) -> Any:
+def _render_ulimit(record: Any, json: bool) -> Any:
     if record.single:
         return record.single
-    return _fields(record, json) if json else {"soft": record.soft, "hard": record.hard}
+    return _render_fields(record, json) if json else {"soft": record.soft, "hard": record.hard}
 
 
-def _file_object(record: Any, json: bool) -> Any:
-    """Content that came from a variable may be a secret: it's never printed."""
+def _render_file_object(record: Any, json: bool) -> Any:
+    """Render a secret or config, without content that came from a variable: it may be secret."""
     if record.environment:
         record = replace(record, content="")
-    return _fields(record, json)
+    return _render_fields(record, json)
 
 
-_SPECIAL: dict[type[Record], Callable[[Any, bool], Any]] = {
-    EnvFile: _env_file,
-    SshKey: _ssh,
-    Ulimit: _ulimit,
-    FileObject: _file_object,
+_SPECIAL: dict[type[ModelRecord], Callable[[Any, bool], Any]] = {
+    EnvFile: _render_env_file,
+    SshKey: _render_ssh,
+    ServiceUlimit: _render_ulimit,
+    FileObject: _render_file_object,
 }

@@ -19,12 +19,12 @@ class BadVolume(InvalidArgument):
 
 
 def parse_volume(spec: str) -> dict[str, Any]:
-    """The long syntax of `spec`; raises BadVolume."""
+    """Return a short volume entry in long syntax. Raises BadVolume."""
     if not spec:
         raise BadVolume("", "invalid empty volume spec")
     if len(spec) <= 2:
         return {"type": "volume", "target": spec}
-    sections = _sections(spec)
+    sections = _split_sections(spec)
     if "" in sections:
         raise BadVolume(spec, "empty section between colons")
     if len(sections) > 3:
@@ -44,7 +44,7 @@ def parse_volume(spec: str) -> dict[str, Any]:
 
 
 def _add_option(found: dict[str, Any], option: str) -> None:
-    """Options that nobody knows are skipped, as Docker Compose does."""
+    """Write one option into the long syntax; skip unknown ones, as Docker Compose does."""
     if option == "ro":
         found["read_only"] = True
     elif option == "rw":
@@ -57,7 +57,8 @@ def _add_option(found: dict[str, Any], option: str) -> None:
         found.setdefault("bind", {})["selinux"] = option
 
 
-def _sections(spec: str) -> list[str]:
+def _split_sections(spec: str) -> list[str]:
+    """Split at colons, except inside `${...}` and behind a drive letter."""
     sections, current, depth = [], "", 0
     for index, sign in enumerate(spec):
         if sign == "$" and spec[index + 1 : index + 2] == "{":

@@ -1,1 +1,1 @@
-"""From what there is and what is wanted to actions with reasons; `up`, `down` as a whole."""
+"""Plans that lead from the observed state to the wanted one; `up` and `down` as a whole."""

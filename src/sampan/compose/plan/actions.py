@@ -1,11 +1,11 @@
-"""What a plan consists of: one action a change, each with its reason.
+"""The actions of a plan: one for each change, with its reason.
 
     image      pull, build
     network    create, recreate          volume   create, recreate
     container  create, recreate, start, stop, remove, rename, keep
 
 `after` names actions that must have ended first. `keep` changes nothing; it is there so that a plan
-tells of every container.
+lists every container.
 """
 
 from collections.abc import Iterable, Iterator
@@ -15,7 +15,7 @@ from sampan.compose.plan.observe import ObservedContainer
 from sampan.lib.records import Record
 
 
-class Kind(StrEnum):
+class ActionKind(StrEnum):
     PULL = "pull"
     BUILD = "build"
     CREATE = "create"
@@ -34,14 +34,14 @@ class Subject(StrEnum):
     CONTAINER = "container"
 
 
-class Action(Record, frozen=True, kw_only=True):
-    """`name` is what it is called on the engine, `key` the service, network or volume it is of.
+class PlanAction(Record, frozen=True, kw_only=True):
+    """One change. `name` is the object's name on the engine, `key` its key in the files.
 
-    `container` is the existing one that is changed or replaced. `optional`: a failure isn't one
-    (a pull of an image that can be built instead).
+    `container` is the existing one that is changed or replaced. An `optional` action may fail, such
+    as the pull of an image that can be built instead.
     """
 
-    kind: Kind
+    kind: ActionKind
     subject: Subject
     name: str
     reason: str
@@ -56,22 +56,22 @@ class Action(Record, frozen=True, kw_only=True):
         return f"{self.kind} {self.subject} {self.name}"
 
 
-class Plan(Record, frozen=True, kw_only=True):
-    """Actions in an order in which they could be done one by one, and what is left alone."""
+class ProjectPlan(Record, frozen=True, kw_only=True):
+    """Actions in an order in which they could be done one by one, and the orphans that stay."""
 
-    actions: tuple[Action, ...] = ()
+    actions: tuple[PlanAction, ...] = ()
     orphans: tuple[ObservedContainer, ...] = ()
     warnings: tuple[str, ...] = ()
 
     @property
-    def changes(self) -> tuple[Action, ...]:
-        return tuple(action for action in self.actions if action.kind is not Kind.KEEP)
+    def changes(self) -> tuple[PlanAction, ...]:
+        return tuple(action for action in self.actions if action.kind is not ActionKind.KEEP)
 
     def lines(self) -> Iterator[str]:
-        """One line an action, as a dry run shows them."""
+        """Yield one line for each action, as a dry run shows them."""
         for action in self.actions:
             yield f"{action.kind:<8} {action.subject:<9} {action.name}: {action.reason}"
 
 
-def ids(actions: Iterable[Action]) -> frozenset[str]:
+def collect_ids(actions: Iterable[PlanAction]) -> frozenset[str]:
     return frozenset(action.id for action in actions)

@@ -11,51 +11,61 @@ from typing import Protocol
 
 from sampan.compose.api import EngineApi
 from sampan.compose.apply.apply import Apply, ApplyOptions
-from sampan.compose.apply.conditions import COMPLETED, RUNNING_OR_HEALTHY, Member, Waiting
+from sampan.compose.apply.conditions import (
+    COMPLETED,
+    RUNNING_OR_HEALTHY,
+    ConditionWaiter,
+    ServiceContainer,
+)
 from sampan.compose.apply.parallel import gather
 from sampan.compose.apply.progress import Progress
-from sampan.compose.apply.translate import check, image_name
-from sampan.compose.model.model import Project, Service
-from sampan.compose.plan.actions import Action, Kind, Plan
-from sampan.compose.plan.images import ImageChoice, mounted_images, plan_images
-from sampan.compose.plan.observe import Observed, observe, observe_images
+from sampan.compose.apply.translate import check_supported, name_image
+from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
+from sampan.compose.plan.images import ImageChoice, list_mounted_images, plan_images
+from sampan.compose.plan.observe import ObservedProject, observe, observe_images
 from sampan.compose.plan.plan import PlanOptions, plan_up
 from sampan.errors import SampanError
 from sampan.lib.records import Record, replace
 
 
-class Images(Protocol):
-    """How images come here; used by one thread for builds, by many for pulls."""
+class ImageProvider(Protocol):
+    """A source of images; one thread calls it for builds, many for pulls."""
 
-    def pull(self, service: Service, reference: str) -> None:
-        """Raises SampanError."""
+    def pull(self, service: ComposeService, reference: str) -> None:
+        """Pull an image for a service. Raises SampanError."""
         ...
 
-    def build(self, services: Sequence[Service]) -> None:
-        """Builds all, in their order. Raises SampanError."""
+    def build(self, services: Sequence[ComposeService]) -> None:
+        """Build the services' images in order. Raises SampanError."""
         ...
 
 
-class Wanted(Record, frozen=True, kw_only=True):
-    """All choices of one `up`."""
+class UpOptions(Record, frozen=True, kw_only=True):
+    """All options of one `up`."""
 
     images: ImageChoice = ImageChoice()
     plan: PlanOptions = PlanOptions()
     apply: ApplyOptions = ApplyOptions()
 
 
-class Foreseen(Record, frozen=True):
-    """What a dry run shows: image actions and the plan."""
+class DryRun(Record, frozen=True):
+    """The result of a dry run: the actions on images, and the plan."""
 
-    images: tuple[Action, ...]
-    plan: Plan
+    images: tuple[PlanAction, ...]
+    plan: ProjectPlan
 
 
 class Convergence:
-    """Brings a project to the wanted state."""
+    """The steps that bring a project to the wanted state."""
 
     def __init__(
-        self, api: EngineApi, project: Project, progress: Progress, images: Images, wanted: Wanted
+        self,
+        api: EngineApi,
+        project: Project,
+        progress: Progress,
+        images: ImageProvider,
+        wanted: UpOptions,
     ) -> None:
         self._api = api
         self._project = project
@@ -63,39 +73,40 @@ class Convergence:
         self._images = images
         self._wanted = wanted
 
-    def _observe(self) -> Observed:
+    def _observe(self) -> ObservedProject:
         for service in self._project.services.values():
-            check(service)
+            check_supported(service)
         services = self._project.services.values()
-        references = [image_name(self._project, service) for service in services]
-        references += [image for service in services for image in mounted_images(service)]
+        references = [name_image(self._project, service) for service in services]
+        references += [image for service in services for image in list_mounted_images(service)]
         return observe(self._api, self._project, references)
 
-    def _choice(self) -> ImageChoice:
+    def _get_image_choice(self) -> ImageChoice:
         return replace(self._wanted.images, now_s=time.time())
 
-    def foresee(self) -> Foreseen:
-        """Changes nothing."""
+    def foresee(self) -> DryRun:
+        """Plan the images and the rest without changing anything."""
         observed = self._observe()
-        images = plan_images(self._project, observed.images, self._choice())
-        return Foreseen(tuple(images), plan_up(self._project, observed, self._wanted.plan))
+        images = plan_images(self._project, observed.images, self._get_image_choice())
+        return DryRun(tuple(images), plan_up(self._project, observed, self._wanted.plan))
 
-    def plan(self) -> tuple[Apply, Plan]:
-        """Gets the images and plans the rest."""
+    def plan(self) -> tuple[Apply, ProjectPlan]:
+        """Pull and build the images, then return the plan for the rest, with its runner."""
         observed = self._observe()
-        actions = plan_images(self._project, observed.images, self._choice())
+        actions = plan_images(self._project, observed.images, self._get_image_choice())
         if actions:
-            self._prepare(actions)
+            self._fetch_images(actions)
             known = observe_images(self._api, [action.name for action in actions])
             observed = replace(observed, images={**observed.images, **known})
         apply = Apply(self._api, self._project, observed, self._progress, self._wanted.apply)
         return apply, plan_up(self._project, observed, self._wanted.plan)
 
-    def _prepare(self, actions: Sequence[Action]) -> None:
-        pulls = [action for action in actions if action.kind is Kind.PULL]
+    def _fetch_images(self, actions: Sequence[PlanAction]) -> None:
+        """Pull the images side by side, then build those that are asked for or failed to pull."""
+        pulls = [action for action in actions if action.kind is ActionKind.PULL]
         failed: set[str] = set()
 
-        def pull(action: Action) -> None:
+        def pull(action: PlanAction) -> None:
             try:
                 self._images.pull(self._project.services[action.key], action.name)
             except SampanError:
@@ -108,7 +119,7 @@ class Convergence:
         builds = [
             self._project.services[action.key]
             for action in actions
-            if action.kind is Kind.BUILD and (not action.optional or action.name in failed)
+            if action.kind is ActionKind.BUILD and (not action.optional or action.name in failed)
         ]
         if builds:
             self._images.build(builds)
@@ -118,20 +129,20 @@ def wait_running(
     api: EngineApi,
     project: Project,
     progress: Progress,
-    members: dict[str, list[Member]],
+    members: dict[str, list[ServiceContainer]],
     timeout_s: float,
 ) -> None:
-    """`--wait`: every service running or healthy; those that others want completed, completed."""
-    waiting = Waiting(api, progress, timeout_s)
+    """Wait until every service is running or healthy, or completed if another depends on that."""
+    waiting = ConditionWaiter(api, progress, timeout_s)
     gather(
         [
-            partial(waiting.until, members.get(name, []), final_condition(project, name))
+            partial(waiting.until, members.get(name, []), choose_final_condition(project, name))
             for name in project.services
         ]
     )
 
 
-def final_condition(project: Project, name: str) -> str:
+def choose_final_condition(project: Project, name: str) -> str:
     for service in project.services.values():
         how = service.depends_on.get(name)
         if how is not None and how.condition == COMPLETED:

@@ -1,80 +1,82 @@
-"""Why an existing container isn't the one that the project wants now. Pure."""
+"""The reasons why an existing container isn't the one that the project wants now. Pure."""
 
 from collections.abc import Sequence
 
-from sampan.compose.apply.references import hash_of, resolved
-from sampan.compose.apply.translate import image_name
-from sampan.compose.model.model import Project, Service
-from sampan.compose.plan.actions import Action, Kind, Subject
-from sampan.compose.plan.images import mounted_images
-from sampan.compose.plan.observe import Observed, ObservedContainer
-from sampan.compose.plan.ordering import SERVICE_MODE, references
+from sampan.compose.apply.references import hash_resolved_service, resolve_references
+from sampan.compose.apply.translate import name_image
+from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.plan.actions import ActionKind, PlanAction, Subject
+from sampan.compose.plan.images import list_mounted_images
+from sampan.compose.plan.observe import ObservedContainer, ObservedProject
+from sampan.compose.plan.ordering import SERVICE_MODE, list_references
 
 VOLUME = "volume"
 
 
-class Difference:
-    """Compares with what is planned so far; `replaced` are services that get new containers."""
+class ContainerComparison:
+    """A comparison with the plan so far; `replaced` are the services that get new containers."""
 
-    def __init__(self, project: Project, observed: Observed, resources: Sequence[Action]) -> None:
+    def __init__(
+        self, project: Project, observed: ObservedProject, resources: Sequence[PlanAction]
+    ) -> None:
         self._project = project
         self._observed = observed
         # a network that is replaced gets its containers back: they are none the worse for it
         self._renewed = {
             (action.subject, action.key)
             for action in resources
-            if action.kind is Kind.CREATE
-            or (action.kind is Kind.RECREATE and action.subject is Subject.VOLUME)
+            if action.kind is ActionKind.CREATE
+            or (action.kind is ActionKind.RECREATE and action.subject is Subject.VOLUME)
         }
         self.replaced: set[str] = set()
 
-    def reason(self, service: Service, container: ObservedContainer) -> str:
-        """Empty when nothing has changed."""
+    def reason(self, service: ComposeService, container: ObservedContainer) -> str:
+        """Return why the container must be replaced, or "" if nothing has changed."""
         return (
-            self._shared(service)
-            or self._configuration(service, container)
-            or self._image(service, container)
-            or self._networks(service, container)
-            or self._volumes(service, container)
-            or self._mounted_images(service, container)
+            self._compare_shared(service)
+            or self._compare_configuration(service, container)
+            or self._compare_image(service, container)
+            or self._compare_networks(service, container)
+            or self._compare_volumes(service, container)
+            or self._compare_mounted_images(service, container)
         )
 
-    def _shared(self, service: Service) -> str:
+    def _compare_shared(self, service: ComposeService) -> str:
         linked = {link.partition(":")[0] for link in service.links}
-        for other in references(service):
+        for other in list_references(service):
             if other in self.replaced and other not in linked:
                 return f"it shares with {other}, which is replaced"
         return ""
 
-    def _configuration(self, service: Service, container: ObservedContainer) -> str:
+    def _compare_configuration(self, service: ComposeService, container: ObservedContainer) -> str:
         uses = (service.network_mode, service.ipc, service.pid)
         if service.volumes_from or any(mode.startswith(SERVICE_MODE) for mode in uses):
             known = {
                 other: [found.id for found in self._observed.of_service(other)]
-                for other in references(service)
+                for other in list_references(service)
             }
             if any(not found for found in known.values()):
                 return "it shares with a container that is gone"
-            service = resolved(service, known)
-        if hash_of(service) == container.config_hash:
+            service = resolve_references(service, known)
+        if hash_resolved_service(service) == container.config_hash:
             return ""
         return "its configuration changed"
 
-    def _image(self, service: Service, container: ObservedContainer) -> str:
-        wanted = self._observed.images.get(image_name(self._project, service))
+    def _compare_image(self, service: ComposeService, container: ObservedContainer) -> str:
+        wanted = self._observed.images.get(name_image(self._project, service))
         if wanted is None or wanted.id == container.image_label:
             return ""
         return "its image changed"
 
-    def _mounted_images(self, service: Service, container: ObservedContainer) -> str:
+    def _compare_mounted_images(self, service: ComposeService, container: ObservedContainer) -> str:
         present = {name for name in container.volumes if name.startswith("sha256:")}
-        for name in mounted_images(service):
+        for name in list_mounted_images(service):
             wanted = self._observed.images.get(name)
             if present and wanted is not None and wanted.id not in present:
                 return f"image {name}, which it mounts, changed"
         return ""
 
-    def _networks(self, service: Service, container: ObservedContainer) -> str:
+    def _compare_networks(self, service: ComposeService, container: ObservedContainer) -> str:
         if service.network_mode:
             return ""
         for key in service.networks:
@@ -87,7 +89,7 @@ class Difference:
                 return f"it isn't on network {key}"
         return ""
 
-    def _volumes(self, service: Service, container: ObservedContainer) -> str:
+    def _compare_volumes(self, service: ComposeService, container: ObservedContainer) -> str:
         for volume in service.volumes:
             if volume.type != VOLUME or not volume.source:
                 continue

@@ -10,15 +10,20 @@ from functools import partial
 
 from sampan.client.errors import EngineError
 from sampan.compose.api import EngineApi, Json
-from sampan.compose.apply.lifecycle import Lifecycle, dependency_map, in_order
+from sampan.compose.apply.lifecycle import ContainerVerbs, act_in_order, map_dependencies
 from sampan.compose.apply.parallel import UNLIMITED, gather
-from sampan.compose.apply.progress import Progress, Reporter
-from sampan.compose.apply.translate import image_name
+from sampan.compose.apply.progress import Progress, StepReporter
+from sampan.compose.apply.translate import name_image
 from sampan.compose.model.labels import PROJECT, SERVICE
 from sampan.compose.model.model import Project
-from sampan.compose.plan.actions import Action, Kind, Plan, Subject, ids
-from sampan.compose.plan.from_labels import labelled_project
-from sampan.compose.plan.observe import ObservedContainer, list_containers, network_of, volume_of
+from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject, collect_ids
+from sampan.compose.plan.from_labels import read_project_from_labels
+from sampan.compose.plan.observe import (
+    ObservedContainer,
+    list_containers,
+    read_network,
+    read_volume,
+)
 from sampan.lib.records import Record
 
 CONFLICT = 409
@@ -27,7 +32,7 @@ ALL, LOCAL = "all", "local"
 
 
 class DownOptions(Record, frozen=True, kw_only=True):
-    """`images` is "", "local" (those without a name of their own) or "all"."""
+    """Options of `down`; `images` is "", "local" (those without a name of their own) or "all"."""
 
     services: frozenset[str] = frozenset()
     volumes: bool = False
@@ -38,7 +43,7 @@ class DownOptions(Record, frozen=True, kw_only=True):
 
 
 class Present(Record, frozen=True, kw_only=True):
-    """What there is to remove: networks and volumes by key or name, images by reference."""
+    """The existing objects that `down` may remove: networks, volumes and images by name."""
 
     containers: tuple[ObservedContainer, ...] = ()
     networks: tuple[str, ...] = ()
@@ -46,11 +51,13 @@ class Present(Record, frozen=True, kw_only=True):
     images: tuple[str, ...] = ()
 
 
-def look(api: EngineApi, name: str, project: Project | None, options: DownOptions) -> Present:
-    """Everything of the project `name`; without files, what carries its label."""
+def find_present(
+    api: EngineApi, name: str, project: Project | None, options: DownOptions
+) -> Present:
+    """Ask the engine for the objects with the project's label, except external ones."""
     label = [f"{PROJECT}={name}"]
-    networks = [network_of(found) for found in api.list_networks(label)]
-    volumes = [volume_of(found) for found in api.list_volumes(label)]
+    networks = [read_network(found) for found in api.list_networks(label)]
+    volumes = [read_volume(found) for found in api.list_volumes(label)]
     external: set[str] = set()
     if project is not None:
         external = {network.name for network in project.networks.values() if network.external}
@@ -59,7 +66,9 @@ def look(api: EngineApi, name: str, project: Project | None, options: DownOption
     images: list[str] = []
     if options.images:
         built = api.list_images(label)
-        images = images_of(project or labelled_project(name, containers), built, options)
+        images = list_removable_images(
+            project or read_project_from_labels(name, containers), built, options
+        )
     found = gather([lambda image=image: api.find_image(image) for image in images])
     return Present(
         containers=containers,
@@ -69,10 +78,12 @@ def look(api: EngineApi, name: str, project: Project | None, options: DownOption
     )
 
 
-def images_of(project: Project, built: Sequence[Json], options: DownOptions) -> list[str]:
-    """What services name or had built; `built` are the images with the project's label. Pure."""
+def list_removable_images(
+    project: Project, built: Sequence[Json], options: DownOptions
+) -> list[str]:
+    """Return the images that services name or had built; `built` have the project's label."""
     found = [
-        image_name(project, service)
+        name_image(project, service)
         for service in project.services.values()
         if options.images == ALL or not service.image
     ]
@@ -82,52 +93,53 @@ def images_of(project: Project, built: Sequence[Json], options: DownOptions) -> 
         if image.get("RepoTags")
         and (options.remove_orphans or image["Labels"].get(SERVICE) in project.services)
     ]
-    return sorted({_tagged(name) for name in found})
+    return sorted({_add_default_tag(name) for name in found})
 
 
-def _tagged(name: str) -> str:
+def _add_default_tag(name: str) -> str:
     return name if ":" in name.rpartition("/")[2] else f"{name}:latest"
 
 
-def plan_down(project: Project | None, present: Present, options: DownOptions) -> Plan:
-    """Pure. Without files every container goes; services whose profile is off stay."""
+def plan_down(project: Project | None, present: Present, options: DownOptions) -> ProjectPlan:
+    """Plan the removals. Services whose profile is off stay; without files, nothing does. Pure."""
     known = None if project is None else project.all_services()
     chosen: list[ObservedContainer] = []
     orphans: list[ObservedContainer] = []
     for container in present.containers:
-        if not _meant(project, container.service, options):
+        if not _is_selected(project, container.service, options):
             continue
         gone = known is not None and container.service not in known
         (orphans if gone else chosen).append(container)
     if options.remove_orphans:
         chosen += orphans
     actions = [
-        _action(Subject.CONTAINER, container.name, container=container) for container in chosen
+        _make_removal(Subject.CONTAINER, container.name, container=container)
+        for container in chosen
     ]
-    after = ids(actions)
+    after = collect_ids(actions)
     if chosen or not options.services:  # what other services still use stays by itself
-        actions += [_action(Subject.NETWORK, name, after) for name in present.networks]
+        actions += [_make_removal(Subject.NETWORK, name, after) for name in present.networks]
         if options.volumes:
-            actions += [_action(Subject.VOLUME, name, after) for name in present.volumes]
-        actions += [_action(Subject.IMAGE, name, after) for name in present.images]
+            actions += [_make_removal(Subject.VOLUME, name, after) for name in present.volumes]
+        actions += [_make_removal(Subject.IMAGE, name, after) for name in present.images]
     left = () if options.remove_orphans else tuple(orphans)
-    return Plan(actions=tuple(actions), orphans=left)
+    return ProjectPlan(actions=tuple(actions), orphans=left)
 
 
-def _meant(project: Project | None, service: str, options: DownOptions) -> bool:
+def _is_selected(project: Project | None, service: str, options: DownOptions) -> bool:
     if options.services:
         return service in options.services
     return project is None or service not in project.disabled_services
 
 
-def _action(
+def _make_removal(
     subject: Subject,
     name: str,
     after: frozenset[str] = frozenset(),
     container: ObservedContainer | None = None,
-) -> Action:
-    return Action(
-        kind=Kind.REMOVE,
+) -> PlanAction:
+    return PlanAction(
+        kind=ActionKind.REMOVE,
         subject=subject,
         name=name,
         reason="the project goes down",
@@ -137,7 +149,7 @@ def _action(
 
 
 class Down:
-    """Carries a plan of removals out."""
+    """The execution of a plan of removals."""
 
     def __init__(
         self,
@@ -150,20 +162,20 @@ class Down:
         self._progress = progress
         self._project = project
         self._options = options
-        self._verbs = Lifecycle(api, progress, project, timeout_s=options.timeout_s)
+        self._verbs = ContainerVerbs(api, progress, project, timeout_s=options.timeout_s)
 
-    def run(self, plan: Plan) -> None:
-        """Raises the first failure."""
+    def run(self, plan: ProjectPlan) -> None:
+        """Remove the containers, then the other objects. Raises the first failure."""
         containers = [action.container for action in plan.actions if action.container is not None]
-        needs = dependency_map(self._project, containers)
+        needs = map_dependencies(self._project, containers)
         limit = self._options.parallel
-        in_order(containers, needs, self._remove_container, reverse=True, limit=limit)
+        act_in_order(containers, needs, self._remove_container, reverse=True, limit=limit)
         removals: Mapping[Subject, tuple[str, Callable[[str], None]]] = {
             Subject.NETWORK: ("Network", self._api.remove_network),
             Subject.VOLUME: ("Volume", self._api.remove_volume),
             Subject.IMAGE: ("Image", self._api.remove_image),
         }
-        rest: Sequence[Action] = [a for a in plan.actions if a.container is None]
+        rest: Sequence[PlanAction] = [a for a in plan.actions if a.container is None]
         gather([partial(self._remove, *removals[a.subject], a.name) for a in rest], limit)
 
     def _remove_container(self, container: ObservedContainer) -> None:
@@ -172,7 +184,7 @@ class Down:
 
     def _remove(self, kind: str, remove: Callable[[str], None], name: str) -> None:
         """Remove a network, volume or image; only warn if it is missing or still in use."""
-        reporter = Reporter(self._progress, f"{kind} {name}")
+        reporter = StepReporter(self._progress, f"{kind} {name}")
         reporter.working("Removing")
         try:
             remove(name)

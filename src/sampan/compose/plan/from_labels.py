@@ -1,24 +1,24 @@
-"""A project as its containers' labels tell of it, for when its files aren't at hand. Pure."""
+"""A project rebuilt from its containers' labels, for when its files aren't at hand. Pure."""
 
 from collections.abc import Iterable
 from pathlib import Path
 
 from sampan.compose.model.attributes import DependsOn
 from sampan.compose.model.labels import DEPENDENCIES, WORKING_DIR, parse_dependencies
-from sampan.compose.model.model import Project, Service
+from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.observe import ObservedContainer
 
 
-def labelled_project(name: str, containers: Iterable[ObservedContainer]) -> Project:
-    """Services with what they depend on; nothing of how their containers were made."""
+def read_project_from_labels(name: str, containers: Iterable[ObservedContainer]) -> Project:
+    """Return a project whose services have only their images and dependencies."""
     containers = tuple(containers)
     there = {container.service for container in containers}
-    services: dict[str, Service] = {}
+    services: dict[str, ComposeService] = {}
     folder = ""
     for container in containers:
         needs = parse_dependencies(container.labels.get(DEPENDENCIES, ""))
         folder = container.labels.get(WORKING_DIR, "")
-        services[container.service] = Service(
+        services[container.service] = ComposeService(
             name=container.service,
             image=container.reference,
             depends_on={

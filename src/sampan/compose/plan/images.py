@@ -1,16 +1,16 @@
-"""Which images a project's services need pulled or built, and why. Pure.
+"""Plans which images a project's services need pulled or built, and why. Pure.
 
-A service with both `image` and `build` whose image is missing is pulled first and built when that
-fails, unless its policy says otherwise; `--build` builds whatever can be built. What one service
-builds, others may name as their image: it isn't missing for them.
+A service with both `image` and `build` whose image is missing is pulled first and built if that
+fails, unless its policy says otherwise; `--build` builds whatever can be built. An image that one
+service builds isn't missing for others that name it.
 """
 
 from collections.abc import Mapping
 
-from sampan.compose.apply.translate import image_name
-from sampan.compose.model.model import Project, Service
+from sampan.compose.apply.translate import name_image
+from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.scalars import Duration
-from sampan.compose.plan.actions import Action, Kind, Subject
+from sampan.compose.plan.actions import ActionKind, PlanAction, Subject
 from sampan.compose.plan.observe import ObservedImage
 from sampan.errors import InvalidArgument
 from sampan.lib.gotime import NANOS, parse_ns
@@ -27,7 +27,7 @@ class BadPullPolicy(InvalidArgument):
 
 
 class ImageChoice(Record, frozen=True, kw_only=True):
-    """`pull` overrides the services' policies unless it is empty."""
+    """The flags on images; `pull` overrides the services' policies unless it is empty."""
 
     pull: str = ""
     build: bool = False
@@ -37,60 +37,67 @@ class ImageChoice(Record, frozen=True, kw_only=True):
 
 def plan_images(
     project: Project, images: Mapping[str, ObservedImage], choice: ImageChoice
-) -> list[Action]:
-    """Raises BadPullPolicy."""
-    found: dict[str, Action] = {}
+) -> list[PlanAction]:
+    """Return the pulls and builds that the services need. Raises BadPullPolicy."""
+    found: dict[str, PlanAction] = {}
     services = project.services.values()
     builders = [each for each in services if each.build is not None and not choice.no_build]
     for service in builders:  # without containers of its own, too: others may need the image
-        for action in _for_service(project, service, images, choice):
+        for action in _plan_service_image(project, service, images, choice):
             found.setdefault(action.id, action)
-    built = {image_name(project, service) for service in builders}
-    required = {each.name for each in found.values() if each.kind is Kind.BUILD}
-    required -= {each.name for each in found.values() if each.kind is Kind.PULL}
+    built = {name_image(project, service) for service in builders}
+    required = {each.name for each in found.values() if each.kind is ActionKind.BUILD}
+    required -= {each.name for each in found.values() if each.kind is ActionKind.PULL}
     for service in services:
         if service in builders or service.replicas == 0 or service.image in required:
             continue
-        for action in _for_service(project, service, images, choice):
+        for action in _plan_service_image(project, service, images, choice):
             found.setdefault(action.id, replace(action, optional=service.image in built))
     for service in services:
-        for image in mounted_images(service):
+        for image in list_mounted_images(service):
             if image not in images and image not in required:
-                pull = _action(Kind.PULL, service, image, "it isn't here", optional=image in built)
+                pull = _make_action(
+                    ActionKind.PULL, service, image, "it isn't here", optional=image in built
+                )
                 found.setdefault(pull.id, pull)
     return list(found.values())
 
 
-def mounted_images(service: Service) -> list[str]:
+def list_mounted_images(service: ComposeService) -> list[str]:
     return [volume.source for volume in service.volumes if volume.type == "image"]
 
 
-def _for_service(
+def _plan_service_image(
     project: Project,
-    service: Service,
+    service: ComposeService,
     images: Mapping[str, ObservedImage],
     choice: ImageChoice,
-) -> list[Action]:
-    reference = image_name(project, service)
+) -> list[PlanAction]:
+    reference = name_image(project, service)
     known = images.get(reference)
     buildable = service.build is not None and not choice.no_build
     policy = choice.pull or service.pull_policy or MISSING
     if buildable and (choice.build or policy == BUILD):
-        return [_action(Kind.BUILD, service, reference, "a build is asked for")]
-    pull = _why_pull(service, policy, known, choice.now_s) if service.image else ""
+        return [_make_action(ActionKind.BUILD, service, reference, "a build is asked for")]
+    pull = _explain_pull(service, policy, known, choice.now_s) if service.image else ""
     actions = []
     if pull:
-        actions.append(_action(Kind.PULL, service, reference, pull, optional=buildable))
+        actions.append(_make_action(ActionKind.PULL, service, reference, pull, optional=buildable))
     if buildable and known is None:
         why = "it can't be pulled" if pull else "it isn't here"
-        actions.append(_action(Kind.BUILD, service, reference, why, optional=bool(pull)))
+        actions.append(_make_action(ActionKind.BUILD, service, reference, why, optional=bool(pull)))
     return actions
 
 
-def _action(
-    kind: Kind, service: Service, reference: str, reason: str, *, optional: bool = False
-) -> Action:
-    return Action(
+def _make_action(
+    kind: ActionKind,
+    service: ComposeService,
+    reference: str,
+    reason: str,
+    *,
+    optional: bool = False,
+) -> PlanAction:
+    return PlanAction(
         kind=kind,
         subject=Subject.IMAGE,
         name=reference,
@@ -100,21 +107,23 @@ def _action(
     )
 
 
-def _why_pull(service: Service, policy: str, known: ObservedImage | None, now_s: float) -> str:
-    """Empty when no pull is needed."""
+def _explain_pull(
+    service: ComposeService, policy: str, known: ObservedImage | None, now_s: float
+) -> str:
+    """Return why the service's image must be pulled, or "" if it needn't."""
     if policy == ALWAYS:
         return "the policy is always"
     if policy in {NEVER, BUILD}:
         return ""
     if known is None:
         return "it isn't here"
-    period_s = _period_s(service, policy)
-    if period_s and now_s - _pulled_s(known) > period_s:
+    period_s = _get_refresh_period_s(service, policy)
+    if period_s and now_s - _get_pull_time_s(known) > period_s:
         return f"it was pulled more than {policy.removeprefix(_EVERY)} ago"
     return ""
 
 
-def _period_s(service: Service, policy: str) -> float:
+def _get_refresh_period_s(service: ComposeService, policy: str) -> float:
     if policy in {MISSING, "if_not_present"}:
         return 0
     if policy in _PERIODS_S:
@@ -126,7 +135,7 @@ def _period_s(service: Service, policy: str) -> float:
     raise BadPullPolicy(service.name, policy)
 
 
-def _pulled_s(image: ObservedImage) -> float:
+def _get_pull_time_s(image: ObservedImage) -> float:
     try:
         return parse_ns(image.pulled or image.created) / NANOS
     except ValueError:

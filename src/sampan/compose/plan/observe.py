@@ -1,9 +1,7 @@
-"""What of a project exists on the engine, found by labels.
+"""Finds the containers, networks, volumes and images of a project on the engine.
 
-    observe(api, project) -> Observed: containers, networks, volumes and images as frozen records
-
-Names decide for networks and volumes (another tool may have made them), labels for containers.
-Nothing here changes anything, and nothing here decides anything.
+Networks and volumes are found by name, since another tool may have made them; containers by their
+labels. Nothing here changes or decides anything.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -43,17 +41,17 @@ class ObservedContainer(Record, frozen=True, kw_only=True):
 
     @property
     def alive(self) -> bool:
-        """Whether it has processes or is about to: paused and restarting ones too."""
+        """Return whether it has processes or is about to: also when paused or restarting."""
         return self.state not in {"created", "exited", "dead"}
 
     @property
     def short_name(self) -> str:
-        """The name without the project: what stands before its log lines."""
-        return without_project(self.name, self.labels.get(names.PROJECT, ""))
+        """Return the name without the project, which stands before its log lines."""
+        return strip_project(self.name, self.labels.get(names.PROJECT, ""))
 
 
-def without_project(name: str, project: str) -> str:
-    """Of a container; Compose 1 had another separator."""
+def strip_project(name: str, project: str) -> str:
+    """Return a container's name without the project and its separator, `-` or Compose 1's `_`."""
     return name.removeprefix(f"{project}-").removeprefix(f"{project}_")
 
 
@@ -70,7 +68,7 @@ class ObservedVolume(Record, frozen=True, kw_only=True):
 
 
 class ObservedImage(Record, frozen=True, kw_only=True):
-    """`volumes` are the paths that the image declares as volumes."""
+    """An image; `volumes` are the paths that it declares as volumes."""
 
     id: str
     created: str = ""
@@ -79,8 +77,8 @@ class ObservedImage(Record, frozen=True, kw_only=True):
     pulled: str = ""
 
 
-class Observed(Record, frozen=True, kw_only=True):
-    """Networks and volumes by real name, images by the reference that was asked for."""
+class ObservedProject(Record, frozen=True, kw_only=True):
+    """A project's objects: networks and volumes by real name, images by requested reference."""
 
     containers: tuple[ObservedContainer, ...] = ()
     networks: Mapping[str, ObservedNetwork] = {}
@@ -88,13 +86,13 @@ class Observed(Record, frozen=True, kw_only=True):
     images: Mapping[str, ObservedImage] = {}
 
     def of_service(self, service: str) -> list[ObservedContainer]:
-        """Its containers (without one-off ones), lowest number first."""
+        """Return a service's containers without one-off ones, lowest number first."""
         found = [c for c in self.containers if c.service == service and not c.oneoff]
         return sorted(found, key=lambda container: container.number)
 
 
-def container_of(summary: Json) -> ObservedContainer:
-    """Reads one entry of the engine's listing."""
+def read_container(summary: Json) -> ObservedContainer:
+    """Read one entry of the engine's list of containers."""
     labels = summary.get("Labels") or {}
     attached = (summary.get("NetworkSettings") or {}).get("Networks") or {}
     mounts = summary.get("Mounts") or ()
@@ -121,15 +119,15 @@ def container_of(summary: Json) -> ObservedContainer:
 def list_containers(
     api: EngineApi, project: str, *, oneoff: bool = False, all_states: bool = True
 ) -> tuple[ObservedContainer, ...]:
-    """The project's containers; one-off ones only on demand."""
+    """Return the project's containers, sorted; one-off ones only with `oneoff`."""
     wanted = [f"{names.PROJECT}={project}"]
     if not oneoff:
         wanted.append(f"{names.ONEOFF}=False")
-    found = map(container_of, api.list_containers(wanted, all_states=all_states))
+    found = map(read_container, api.list_containers(wanted, all_states=all_states))
     return tuple(sorted(found, key=lambda item: (item.service, item.number, item.name)))
 
 
-def network_of(found: Json) -> ObservedNetwork:
+def read_network(found: Json) -> ObservedNetwork:
     return ObservedNetwork(
         name=found["Name"],
         id=found["Id"],
@@ -138,11 +136,11 @@ def network_of(found: Json) -> ObservedNetwork:
     )
 
 
-def volume_of(found: Json) -> ObservedVolume:
+def read_volume(found: Json) -> ObservedVolume:
     return ObservedVolume(name=found["Name"], labels=found.get("Labels") or {})
 
 
-def image_of(found: Json) -> ObservedImage:
+def read_image(found: Json) -> ObservedImage:
     variant = found.get("Variant") or ""
     platform = f"{found.get('Os', '')}/{found.get('Architecture', '')}"
     return ObservedImage(
@@ -155,17 +153,17 @@ def image_of(found: Json) -> ObservedImage:
 
 
 def observe_images(api: EngineApi, references: Iterable[str]) -> dict[str, ObservedImage]:
-    """Those that exist, by reference."""
+    """Return the images that exist on the engine, by reference."""
     wanted = list(dict.fromkeys(references))
     found = gather([partial(api.find_image, reference) for reference in wanted])
     return {
-        reference: image_of(image)
+        reference: read_image(image)
         for reference, image in zip(wanted, found, strict=True)
         if image is not None
     }
 
 
-def observe(api: EngineApi, project: Project, images: Sequence[str]) -> Observed:
+def observe(api: EngineApi, project: Project, images: Sequence[str]) -> ObservedProject:
     """Ask the engine, side by side, for everything that a plan for the project depends on."""
     requests: list[Callable[[], Any]] = [
         lambda: [api.find_network(network.name) for network in project.networks.values()],
@@ -174,9 +172,9 @@ def observe(api: EngineApi, project: Project, images: Sequence[str]) -> Observed
         lambda: observe_images(api, images),
     ]
     networks, volumes, containers, known_images = gather(requests)
-    return Observed(
+    return ObservedProject(
         containers=containers,
-        networks={item["Name"]: network_of(item) for item in networks if item},
-        volumes={item["Name"]: volume_of(item) for item in volumes if item},
+        networks={item["Name"]: read_network(item) for item in networks if item},
+        volumes={item["Name"]: read_volume(item) for item in volumes if item},
         images=known_images,
     )

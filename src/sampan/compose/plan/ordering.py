@@ -1,13 +1,9 @@
-"""What services need of each other, and the order that follows. Pure.
-
-`order` sorts services so that each comes after those it depends on, `references` names those whose
-containers must exist before, because a namespace, a link or volumes refer to them.
-"""
+"""The dependencies between services, and the order that follows from them. Pure."""
 
 from collections.abc import Mapping, Sequence
 
 from sampan.compose.load.selection import NoSuchService
-from sampan.compose.model.model import Project, Service
+from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
 from sampan.lib.records import replace
 
@@ -19,8 +15,8 @@ class DependencyCycle(InvalidArgument):
         super().__init__(f"dependency cycle detected: {' -> '.join(path)}")
 
 
-def references(service: Service) -> list[str]:
-    """Services whose containers must exist before this one can be created."""
+def list_references(service: ComposeService) -> list[str]:
+    """Return the services whose containers must exist before this one can be created."""
     found = [
         mode.removeprefix(SERVICE_MODE)
         for mode in (service.network_mode, service.ipc, service.pid)
@@ -35,12 +31,12 @@ def references(service: Service) -> list[str]:
     return list(dict.fromkeys(found))
 
 
-def dependencies(service: Service) -> list[str]:
-    return list(dict.fromkeys([*service.depends_on, *references(service)]))
+def list_dependencies(service: ComposeService) -> list[str]:
+    return list(dict.fromkeys([*service.depends_on, *list_references(service)]))
 
 
-def order(services: Mapping[str, Service]) -> list[str]:
-    """Names, dependencies first. Raises DependencyCycle."""
+def order_services(services: Mapping[str, ComposeService]) -> list[str]:
+    """Return the services' names, dependencies first. Raises DependencyCycle."""
     done: list[str] = []
     path: list[str] = []
 
@@ -50,7 +46,7 @@ def order(services: Mapping[str, Service]) -> list[str]:
         if name in path:
             raise DependencyCycle([*path[path.index(name) :], name])
         path.append(name)
-        for needed in dependencies(services[name]):
+        for needed in list_dependencies(services[name]):
             visit(needed)
         path.pop()
         done.append(name)
@@ -60,8 +56,8 @@ def order(services: Mapping[str, Service]) -> list[str]:
     return done
 
 
-def scaled(project: Project, counts: Mapping[str, int]) -> Project:
-    """With so many containers of each service named. Raises NoSuchService."""
+def scale_services(project: Project, counts: Mapping[str, int]) -> Project:
+    """Return the project with these numbers of containers. Raises NoSuchService."""
     services = dict(project.services)
     for name, count in counts.items():
         if name not in services:

@@ -14,12 +14,17 @@ import re
 from collections.abc import Mapping
 from enum import StrEnum
 
-from sampan.compose.apply.translate import container_name
-from sampan.compose.model.model import Project, Service
-from sampan.compose.plan.actions import Action, Kind, Plan, Subject, ids
-from sampan.compose.plan.differences import Difference
-from sampan.compose.plan.observe import Observed, ObservedContainer
-from sampan.compose.plan.ordering import SERVICE_MODE, dependencies, order, references
+from sampan.compose.apply.translate import name_replica
+from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject, collect_ids
+from sampan.compose.plan.differences import ContainerComparison
+from sampan.compose.plan.observe import ObservedContainer, ObservedProject
+from sampan.compose.plan.ordering import (
+    SERVICE_MODE,
+    list_dependencies,
+    list_references,
+    order_services,
+)
 from sampan.compose.plan.resources import plan_resources
 from sampan.errors import InvalidArgument
 from sampan.lib.records import Record, replace
@@ -31,8 +36,8 @@ class Recreate(StrEnum):
     NEVER = "never"
 
 
-class NameTaken(InvalidArgument):
-    def __init__(self, service: Service) -> None:
+class FixedNameScaled(InvalidArgument):
+    def __init__(self, service: ComposeService) -> None:
         super().__init__(
             f'WARNING: The "{service.name}" service is using the custom container name '
             f'"{service.container_name}". Docker requires each container to have a unique name. '
@@ -41,7 +46,7 @@ class NameTaken(InvalidArgument):
 
 
 class PlanOptions(Record, frozen=True, kw_only=True):
-    """`selected`: services named by the user (empty: all); the others are dependencies.
+    """Options of a plan. `selected` are the named services (empty: all), the rest dependencies.
 
     Containers of `untouched` services stay as they are, but networks and volumes are made for them.
     """
@@ -55,43 +60,47 @@ class PlanOptions(Record, frozen=True, kw_only=True):
     start: bool = True
 
 
-def plan_up(project: Project, observed: Observed, options: PlanOptions) -> Plan:
-    """Raises NameTaken, and what `plan_resources` raises."""
+def plan_up(project: Project, observed: ObservedProject, options: PlanOptions) -> ProjectPlan:
+    """Plan the actions that bring the project up. Raises NameTaken, and as `plan_resources`."""
     resources = plan_resources(project, observed, recreate_volumes=options.recreate_volumes)
     orphans = find_orphans(project, observed)
     maker = _Maker(project, observed, options, resources.actions)
-    for name in order(project.services):
+    for name in order_services(project.services):
         if name not in options.untouched:
             maker.add_service(project.services[name])
     stops = maker.stop_dependents()
     gone = orphans if options.remove_orphans else ()
-    removals = [_remove(container, "its service is gone") for container in gone]
+    removals = [_make_removal(container, "its service is gone") for container in gone]
     actions = list(removals)
     first = [action for action in maker.actions if action.id in stops]
     actions += first
     actions += [replace(action, after=action.after | stops) for action in resources.actions]
     actions += [action for action in maker.actions if action.id not in stops]
-    actions = _after_names_are_free(actions)
+    actions = _wait_for_names(actions)
     if options.start:
-        actions += maker.starts(ids(removals))
+        actions += maker.starts(collect_ids(removals))
     left = () if options.remove_orphans else orphans
-    return Plan(actions=tuple(actions), orphans=left, warnings=resources.warnings)
+    return ProjectPlan(actions=tuple(actions), orphans=left, warnings=resources.warnings)
 
 
-def _after_names_are_free(actions: list[Action]) -> list[Action]:
-    """A container gets its name when the one that has it is gone or has got another."""
+def _wait_for_names(actions: list[PlanAction]) -> list[PlanAction]:
+    """Order each creation after the action that frees the container's name."""
     holders = {
         action.container.name: action
         for action in actions
         if action.container is not None
-        and (action.kind is Kind.REMOVE or action.name != action.container.name)
+        and (action.kind is ActionKind.REMOVE or action.name != action.container.name)
     }
     waits: dict[str, str] = {}
     found = []
     for action in actions:
         holder = holders.get(action.name)
-        if action.kind in {Kind.CREATE, Kind.RECREATE} and holder and holder.id != action.id:
-            if _leads_to(waits, holder.id, action.id):
+        if (
+            action.kind in {ActionKind.CREATE, ActionKind.RECREATE}
+            and holder
+            and holder.id != action.id
+        ):
+            if _is_waiting_for(waits, holder.id, action.id):
                 found.append(action)  # they change names: no order helps
                 continue
             waits[action.id] = holder.id
@@ -100,14 +109,14 @@ def _after_names_are_free(actions: list[Action]) -> list[Action]:
     return found
 
 
-def _leads_to(waits: Mapping[str, str], start: str, end: str) -> bool:
+def _is_waiting_for(waits: Mapping[str, str], start: str, end: str) -> bool:
     while start in waits and start != end:
         start = waits[start]
     return start == end
 
 
-def find_orphans(project: Project, observed: Observed) -> tuple[ObservedContainer, ...]:
-    """Containers of services that aren't in the files, and one-off ones that have ended."""
+def find_orphans(project: Project, observed: ObservedProject) -> tuple[ObservedContainer, ...]:
+    """Return the containers of services that aren't in the files, and ended one-off ones."""
     known = project.all_services()
     return tuple(
         container
@@ -120,9 +129,9 @@ def find_orphans(project: Project, observed: Observed) -> tuple[ObservedContaine
     )
 
 
-def _remove(container: ObservedContainer, reason: str) -> Action:
-    return Action(
-        kind=Kind.REMOVE,
+def _make_removal(container: ObservedContainer, reason: str) -> PlanAction:
+    return PlanAction(
+        kind=ActionKind.REMOVE,
         subject=Subject.CONTAINER,
         name=container.name,
         reason=reason,
@@ -132,47 +141,49 @@ def _remove(container: ObservedContainer, reason: str) -> Action:
 
 
 class _Maker:
-    """Collects the actions of one plan, service by service in dependency order."""
+    """A collector of one plan's actions, service by service in dependency order."""
 
     def __init__(
         self,
         project: Project,
-        observed: Observed,
+        observed: ObservedProject,
         options: PlanOptions,
-        resources: tuple[Action, ...],
+        resources: tuple[PlanAction, ...],
     ) -> None:
         self._project = project
         self._observed = observed
         self._options = options
-        self._made: dict[str, list[Action]] = {}  # creations and replacements by service
-        self._kept: dict[str, list[Action]] = {}
-        self._resources = ids(resources)
+        self._made: dict[str, list[PlanAction]] = {}  # creations and replacements by service
+        self._kept: dict[str, list[PlanAction]] = {}
+        self._resources = collect_ids(resources)
         self._replaced_networks = {
             action.key
             for action in resources
-            if action.subject is Subject.NETWORK and action.kind is Kind.RECREATE
+            if action.subject is Subject.NETWORK and action.kind is ActionKind.RECREATE
         }
-        self._difference = Difference(project, observed, resources)
-        self.actions: list[Action] = []
+        self._difference = ContainerComparison(project, observed, resources)
+        self.actions: list[PlanAction] = []
 
-    def add_service(self, service: Service) -> None:
+    def add_service(self, service: ComposeService) -> None:
         wanted = service.replicas
         if wanted > 1 and service.container_name:
-            raise NameTaken(service)
+            raise FixedNameScaled(service)
         existing = self._observed.of_service(service.name)
-        reasons = {container.id: self._reason(service, container) for container in existing}
+        reasons = {
+            container.id: self._explain_recreation(service, container) for container in existing
+        }
         existing.sort(key=lambda container: (bool(reasons[container.id]), container.number))
         scaled = f"the service is scaled to {wanted}"
-        removals = [_remove(container, scaled) for container in existing[wanted:]]
+        removals = [_make_removal(container, scaled) for container in existing[wanted:]]
         self.actions += removals
         for container in existing[:wanted]:
-            self._add_existing(service, container, reasons[container.id], ids(removals))
+            self._add_existing(service, container, reasons[container.id], collect_ids(removals))
         highest = max((container.number for container in existing), default=0)
         for number in range(highest + 1, highest + 1 + wanted - len(existing)):
-            name = container_name(self._project, service, number)
-            self._make(service, Kind.CREATE, name, "it doesn't exist", number=number)
+            name = name_replica(self._project, service, number)
+            self._add_creation(service, ActionKind.CREATE, name, "it doesn't exist", number=number)
 
-    def _reason(self, service: Service, container: ObservedContainer) -> str:
+    def _explain_recreation(self, service: ComposeService, container: ObservedContainer) -> str:
         selected = self._options.selected
         policy = self._options.recreate
         if selected and service.name not in selected:
@@ -185,32 +196,38 @@ class _Maker:
 
     def _add_existing(
         self,
-        service: Service,
+        service: ComposeService,
         container: ObservedContainer,
         reason: str,
         removals: frozenset[str],
     ) -> None:
-        name = container_name(self._project, service, container.number)
+        name = name_replica(self._project, service, container.number)
         if reason:
-            self._make(service, Kind.RECREATE, name, reason, container=container)
+            self._add_creation(service, ActionKind.RECREATE, name, reason, container=container)
             return
         if _is_interim(container.name, name):
             reason = "a replacement was broken off"
-            rename = self._act(Kind.RENAME, name, reason, container)
+            rename = self._add_action(ActionKind.RENAME, name, reason, container)
             # the one that it replaces may still be there, with the name
             self.actions[-1] = replace(rename, after=removals)
-        kept = self._act(Kind.KEEP, name, f"it is up to date and {container.state}", container)
+        kept = self._add_action(
+            ActionKind.KEEP, name, f"it is up to date and {container.state}", container
+        )
         self._kept.setdefault(service.name, []).append(kept)
 
-    def _act(self, kind: Kind, name: str, reason: str, container: ObservedContainer) -> Action:
-        action = replace(_remove(container, reason), kind=kind, name=name, number=container.number)
+    def _add_action(
+        self, kind: ActionKind, name: str, reason: str, container: ObservedContainer
+    ) -> PlanAction:
+        action = replace(
+            _make_removal(container, reason), kind=kind, name=name, number=container.number
+        )
         self.actions.append(action)
         return action
 
-    def _make(
+    def _add_creation(
         self,
-        service: Service,
-        kind: Kind,
+        service: ComposeService,
+        kind: ActionKind,
         name: str,
         reason: str,
         *,
@@ -218,9 +235,9 @@ class _Maker:
         container: ObservedContainer | None = None,
     ) -> None:
         after = set(self._resources)
-        for other in references(service):
-            after |= ids(self._made.get(other, ()))
-        action = Action(
+        for other in list_references(service):
+            after |= collect_ids(self._made.get(other, ()))
+        action = PlanAction(
             kind=kind,
             subject=Subject.CONTAINER,
             name=name,
@@ -234,10 +251,12 @@ class _Maker:
         self._made.setdefault(service.name, []).append(action)
         self._difference.replaced.add(service.name)
 
-    def _networks_replaced(self) -> set[str]:
-        """Services that stop while a network of theirs is replaced, and who shares with them."""
+    def _list_cut_off(self) -> set[str]:
+        """Return the services on a network that is replaced, and those that share their
+        namespaces.
+        """
         found: set[str] = set()
-        for name in order(self._project.services):
+        for name in order_services(self._project.services):
             service = self._project.services[name]
             modes = (service.network_mode, service.ipc, service.pid)
             shared = {mode.removeprefix(SERVICE_MODE) for mode in modes}
@@ -246,17 +265,16 @@ class _Maker:
         return found
 
     def stop_dependents(self) -> frozenset[str]:
-        """Before a container is replaced, those that want to be restarted with it are stopped.
-
-        So are those on a network that is replaced. The ids of the stops.
+        """Plan stops of containers that restart with a replaced one or its network; return the
+        ids.
         """
-        cut_off = self._networks_replaced()
+        cut_off = self._list_cut_off()
         replaced = {
             name
             for name, actions in self._made.items()
-            if any(action.kind is Kind.RECREATE for action in actions)
+            if any(action.kind is ActionKind.RECREATE for action in actions)
         }
-        stops: list[Action] = []
+        stops: list[PlanAction] = []
         for name, kept in self._kept.items():
             service = self._project.services[name]
             causes = [
@@ -270,59 +288,66 @@ class _Maker:
             for action in kept:
                 if action.container is not None and action.container.running:
                     reason = f"it restarts with {causes[0]}"
-                    stops.append(replace(action, kind=Kind.STOP, reason=reason))
+                    stops.append(replace(action, kind=ActionKind.STOP, reason=reason))
         if not stops:
             return frozenset()
         stopped = {stop.name for stop in stops}
         self.actions = [
             action
             for action in self.actions
-            if not (action.kind is Kind.KEEP and action.name in stopped)
+            if not (action.kind is ActionKind.KEEP and action.name in stopped)
         ]
-        before = ids(stops)
+        before = collect_ids(stops)
         self.actions = stops + [
-            replace(action, after=action.after | before) if action.kind is Kind.RECREATE else action
+            replace(action, after=action.after | before)
+            if action.kind is ActionKind.RECREATE
+            else action
             for action in self.actions
         ]
         return before
 
-    def starts(self, gone: frozenset[str]) -> list[Action]:
-        """After everything is created and `gone`: each service after those it depends on."""
-        created = ids(action for action in self.actions if action.kind is not Kind.KEEP)
+    def starts(self, gone: frozenset[str]) -> list[PlanAction]:
+        """Return the starts: after all creations and the actions `gone`, dependencies first."""
+        created = collect_ids(
+            action for action in self.actions if action.kind is not ActionKind.KEEP
+        )
         created |= self._resources | gone
-        by_service: dict[str, list[Action]] = {}
+        by_service: dict[str, list[PlanAction]] = {}
         for action in self.actions:
             if _needs_start(action):
                 by_service.setdefault(action.key, []).append(action)
-        found: dict[str, list[Action]] = {}
-        for name in order(self._project.services):
+        found: dict[str, list[PlanAction]] = {}
+        for name in order_services(self._project.services):
             after = set(created)
-            for other in dependencies(self._project.services[name]):
-                after |= ids(found.get(other, ()))
+            for other in list_dependencies(self._project.services[name]):
+                after |= collect_ids(found.get(other, ()))
             found[name] = [
                 replace(
-                    action, kind=Kind.START, reason=self._why_start(action), after=frozenset(after)
+                    action,
+                    kind=ActionKind.START,
+                    reason=self._explain_start(action),
+                    after=frozenset(after),
                 )
                 for action in by_service.get(name, ())
             ]
         return [action for actions in found.values() for action in actions]
 
-    def _why_start(self, action: Action) -> str:
-        if action.kind in {Kind.CREATE, Kind.RECREATE}:
+    def _explain_start(self, action: PlanAction) -> str:
+        if action.kind in {ActionKind.CREATE, ActionKind.RECREATE}:
             return "it is new"
-        if action.kind is Kind.STOP:
+        if action.kind is ActionKind.STOP:
             return "it was stopped for its dependency"
         return f"it is {action.container.state}" if action.container else "it isn't running"
 
 
-def _needs_start(action: Action) -> bool:
+def _needs_start(action: PlanAction) -> bool:
     if action.subject is not Subject.CONTAINER:
         return False
-    if action.kind is Kind.KEEP:
+    if action.kind is ActionKind.KEEP:
         return action.container is not None and not action.container.running
-    return action.kind in {Kind.CREATE, Kind.RECREATE, Kind.STOP}
+    return action.kind in {ActionKind.CREATE, ActionKind.RECREATE, ActionKind.STOP}
 
 
 def _is_interim(name: str, wanted: str) -> bool:
-    """A replacement keeps such a name only when it was broken off at the very end."""
+    """Return whether the name is that of a replacement that was broken off before its renaming."""
     return bool(re.fullmatch(rf"[0-9a-f]{{12}}_{re.escape(wanted)}", name))

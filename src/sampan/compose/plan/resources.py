@@ -1,15 +1,15 @@
-"""Which networks and volumes a plan creates or replaces. Pure.
+"""Plans which networks and volumes are created or replaced. Pure.
 
-One that exists under the wanted name is used as it is, with a warning when another project or tool
-made it. One of ours whose configuration has changed is replaced: a network at once (its containers
-go with it), a volume only on demand, because its content goes.
+One that exists under the wanted name is used as it is, with a warning if another project or tool
+made it. One of ours whose configuration has changed is replaced: a network at once, a volume only
+on demand, because its content is lost.
 """
 
-from sampan.compose.model.hashes import network_hash, volume_hash
+from sampan.compose.model.hashes import hash_network, hash_volume
 from sampan.compose.model.labels import CONFIG_HASH, NETWORK, PROJECT
-from sampan.compose.model.model import Network, Project, Volume
-from sampan.compose.plan.actions import Action, Kind, Subject
-from sampan.compose.plan.observe import Observed, ObservedNetwork, ObservedVolume
+from sampan.compose.model.model import ComposeNetwork, ComposeVolume, Project
+from sampan.compose.plan.actions import ActionKind, PlanAction, Subject
+from sampan.compose.plan.observe import ObservedNetwork, ObservedProject, ObservedVolume
 from sampan.errors import Conflict, NotFound
 from sampan.lib.records import Record
 
@@ -34,42 +34,43 @@ class WrongNetworkLabel(Conflict):
 
 
 class ResourcePlan(Record, frozen=True):
-    actions: tuple[Action, ...]
+    actions: tuple[PlanAction, ...]
     warnings: tuple[str, ...]
 
 
-def plan_resources(project: Project, observed: Observed, *, recreate_volumes: bool) -> ResourcePlan:
-    """All that the project has: what nothing uses is there on demand only (see `load`).
-
-    Raises ExternalMissing or WrongNetworkLabel.
-    """
-    actions: list[Action] = []
+def plan_resources(
+    project: Project, observed: ObservedProject, *, recreate_volumes: bool
+) -> ResourcePlan:
+    """Plan all networks and volumes of the project. Raises ExternalMissing, WrongNetworkLabel."""
+    actions: list[PlanAction] = []
     warnings: list[str] = []
     for key, network in project.networks.items():
         found = observed.networks.get(network.name)
-        action = _network(project, key, network, found, warnings)
+        action = _plan_network(project, key, network, found, warnings)
         actions += [action] if action else []
     for key, volume in project.volumes.items():
         existing = observed.volumes.get(volume.name)
-        action = _volume(project, key, volume, existing, warnings)
-        if action is not None and (action.kind is Kind.CREATE or recreate_volumes):
+        action = _plan_volume(project, key, volume, existing, warnings)
+        if action is not None and (action.kind is ActionKind.CREATE or recreate_volumes):
             actions.append(action)
     return ResourcePlan(tuple(actions), tuple(warnings))
 
 
-def _network(
+def _plan_network(
     project: Project,
     key: str,
-    network: Network,
+    network: ComposeNetwork,
     found: ObservedNetwork | None,
     warnings: list[str],
-) -> Action | None:
+) -> PlanAction | None:
     if found is None:
         if network.external:
             if network.name in BUILT_IN:
                 return None
             raise ExternalMissing("network", network.name)
-        return _action(Kind.CREATE, Subject.NETWORK, network.name, key, "it doesn't exist")
+        return _make_action(
+            ActionKind.CREATE, Subject.NETWORK, network.name, key, "it doesn't exist"
+        )
     if network.external:
         return None
     owner, label = found.labels.get(PROJECT), found.labels.get(NETWORK)
@@ -83,22 +84,24 @@ def _network(
     if label != key:
         raise WrongNetworkLabel(network.name, NETWORK, label or "", key)
     known = found.labels.get(CONFIG_HASH)
-    if known is None or known == network_hash(network):
+    if known is None or known == hash_network(network):
         return None
-    return _action(Kind.RECREATE, Subject.NETWORK, network.name, key, "its configuration changed")
+    return _make_action(
+        ActionKind.RECREATE, Subject.NETWORK, network.name, key, "its configuration changed"
+    )
 
 
-def _volume(
+def _plan_volume(
     project: Project,
     key: str,
-    volume: Volume,
+    volume: ComposeVolume,
     found: ObservedVolume | None,
     warnings: list[str],
-) -> Action | None:
+) -> PlanAction | None:
     if found is None:
         if volume.external:
             raise ExternalMissing("volume", volume.name)
-        return _action(Kind.CREATE, Subject.VOLUME, volume.name, key, "it doesn't exist")
+        return _make_action(ActionKind.CREATE, Subject.VOLUME, volume.name, key, "it doesn't exist")
     if volume.external:
         return None
     owner = found.labels.get(PROJECT)
@@ -115,10 +118,14 @@ def _volume(
         )
         return None
     known = found.labels.get(CONFIG_HASH)
-    if known is None or known == volume_hash(volume):
+    if known is None or known == hash_volume(volume):
         return None
-    return _action(Kind.RECREATE, Subject.VOLUME, volume.name, key, "its configuration changed")
+    return _make_action(
+        ActionKind.RECREATE, Subject.VOLUME, volume.name, key, "its configuration changed"
+    )
 
 
-def _action(kind: Kind, subject: Subject, name: str, key: str, reason: str) -> Action:
-    return Action(kind=kind, subject=subject, name=name, key=key, reason=reason)
+def _make_action(
+    kind: ActionKind, subject: Subject, name: str, key: str, reason: str
+) -> PlanAction:
+    return PlanAction(kind=kind, subject=subject, name=name, key=key, reason=reason)

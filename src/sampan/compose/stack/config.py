@@ -7,19 +7,19 @@ Nothing has a name but what is external: stacks give their own.
 from typing import Any
 
 from sampan.compose.model.model import Project
-from sampan.compose.model.render import project_yaml
+from sampan.compose.model.render import render_for_yaml
 
 VERSION = "3.13"  # the newest schema, which has all that a file can say
 SECRETS = "/run/secrets"
 Tree = dict[str, Any]  # what is about to be YAML
 
 
-def stack_yaml(project: Project, version: str) -> Tree:
-    """`version` is the file's own; "" when it has none."""
-    found = project_yaml(project)
+def render_stack(project: Project, version: str) -> Tree:
+    """Return the project in the shapes of a stack file; `version` is the file's own, or ""."""
+    found = render_for_yaml(project)
     found.pop("name", None)
     for service in found["services"].values():
-        _shape(service)
+        _reshape_service(service)
     for kind in ("networks", "volumes", "secrets", "configs"):
         for key, value in found.get(kind, {}).items():
             if value.get("external"):
@@ -27,7 +27,7 @@ def stack_yaml(project: Project, version: str) -> Tree:
     return {"version": version or VERSION, **found}
 
 
-def _shape(service: Tree) -> None:
+def _reshape_service(service: Tree) -> None:
     if hosts := service.get("extra_hosts"):
         service["extra_hosts"] = [host.replace("=", ":", 1) for host in hosts]
     for port in service.get("ports", ()):
@@ -37,14 +37,14 @@ def _shape(service: Tree) -> None:
         if secret.get("target") == f"{SECRETS}/{secret['source']}":
             del secret["target"]
     for volume in service.get("volumes", ()):
-        _shape_mount(volume)
+        _reshape_mount(volume)
     resources = (service.get("deploy") or {}).get("resources") or {}
     for part in resources.values():
         if "cpus" in part:
             part["cpus"] = str(part["cpus"])
 
 
-def _shape_mount(volume: Tree) -> None:
+def _reshape_mount(volume: Tree) -> None:
     volume.get("bind", {}).pop("create_host_path", None)
     tmpfs = volume.get("tmpfs", {})
     if "size" in tmpfs:

@@ -1,11 +1,11 @@
-"""A project's services as containers of a swarm's tasks (ContainerSpec). Pure; see stack_spec."""
+"""A project's services as containers of a swarm's tasks (ContainerSpec). Pure; see spec.py."""
 
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from sampan.compose.apply.translate import environment
+from sampan.compose.apply.translate import format_environment
 from sampan.compose.model.attributes import Healthcheck, VolumeMount
-from sampan.compose.model.model import Project, Service
+from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
 
 Json = dict[str, Any]
@@ -14,41 +14,43 @@ NAMESPACE = "com.docker.stack.namespace"
 FILE_MODE = 0o444
 
 
-def scoped(project: Project, name: str) -> str:
+def prefix_with_stack(project: Project, name: str) -> str:
     return f"{project.name}_{name}"
 
 
-def stack_labels(project: Project, labels: Mapping[str, str]) -> dict[str, str]:
+def add_stack_label(project: Project, labels: Mapping[str, str]) -> dict[str, str]:
     return {**labels, NAMESPACE: project.name}
 
 
-def pruned(value: Json) -> Json:
-    """Without what wasn't asked for, one level into the task as well."""
+def drop_unset(value: Json) -> Json:
+    """Return the document without None and empty lists, also inside its TaskTemplate."""
     found = {key: part for key, part in value.items() if part is not None and part != []}
     if "TaskTemplate" in found:
-        found["TaskTemplate"] = pruned(found["TaskTemplate"])
+        found["TaskTemplate"] = drop_unset(found["TaskTemplate"])
     return found
 
 
-def container_spec(project: Project, service: Service, files: Callable[[str, str], str]) -> Json:
+def make_container_spec(
+    project: Project, service: ComposeService, files: Callable[[str, str], str]
+) -> Json:
     found: Json = {
         "Image": service.image,
         "Command": list(service.entrypoint) if service.entrypoint is not None else None,
         "Args": list(service.command) if service.command is not None else None,
         "Hostname": service.hostname or None,
-        "Labels": stack_labels(project, service.labels),
+        "Labels": add_stack_label(project, service.labels),
         "Hosts": [
             f"{address} {host}"
             for host, addresses in sorted(service.extra_hosts.items())
             for address in addresses
         ],
-        "DNSConfig": _dns(service),
-        "Healthcheck": _health(service.healthcheck),
-        "Env": sorted(environment(service.environment)),
+        "DNSConfig": _translate_dns(service),
+        "Healthcheck": _translate_health(service.healthcheck),
+        "Env": sorted(format_environment(service.environment)),
         "Dir": service.working_dir or None,
         "User": service.user or None,
         "Groups": list(service.group_add),
-        "Mounts": [_mount(project, each) for each in service.volumes]
+        "Mounts": [_translate_mount(project, each) for each in service.volumes]
         + [{"Type": "tmpfs", "Target": each.partition(":")[0]} for each in service.tmpfs],
         "StopGracePeriod": service.stop_grace_period,
         "StopSignal": service.stop_signal or None,
@@ -70,14 +72,14 @@ def container_spec(project: Project, service: Service, files: Callable[[str, str
             f"{each.source}:{each.target or each.source}:{each.permissions or 'rwm'}"
             for each in service.devices
         ],
-        "Privileges": _privileges(service),
-        "Secrets": _files(project, service, "secret", files),
-        "Configs": _files(project, service, "config", files),
+        "Privileges": _translate_privileges(service),
+        "Secrets": _translate_files(project, service, "secret", files),
+        "Configs": _translate_files(project, service, "config", files),
     }
-    return pruned(found)
+    return drop_unset(found)
 
 
-def _dns(service: Service) -> Json | None:
+def _translate_dns(service: ComposeService) -> Json | None:
     found = {
         "Nameservers": list(service.dns),
         "Search": list(service.dns_search),
@@ -86,7 +88,7 @@ def _dns(service: Service) -> Json | None:
     return {key: value for key, value in found.items() if value} or None
 
 
-def _health(check: Healthcheck | None) -> Json | None:
+def _translate_health(check: Healthcheck | None) -> Json | None:
     if check is None:
         return None
     if check.disable:
@@ -102,7 +104,7 @@ def _health(check: Healthcheck | None) -> Json | None:
     return {key: value for key, value in found.items() if value}
 
 
-def _privileges(service: Service) -> Json | None:
+def _translate_privileges(service: ComposeService) -> Json | None:
     found: Json = {}
     for option in service.security_opt:
         key, _, value = option.replace("=", ":", 1).partition(":")
@@ -120,7 +122,7 @@ def _privileges(service: Service) -> Json | None:
     return found or None
 
 
-def _mount(project: Project, volume: VolumeMount) -> Json:
+def _translate_mount(project: Project, volume: VolumeMount) -> Json:
     found: Json = {"Type": volume.type, "Target": volume.target}
     if volume.read_only:
         found["ReadOnly"] = True
@@ -139,28 +141,28 @@ def _add_volume(project: Project, volume: VolumeMount, found: Json) -> None:
     known = project.volumes.get(volume.source)
     if known is None:
         return
-    found["Source"] = known.name or scoped(project, volume.source)
+    found["Source"] = known.name or prefix_with_stack(project, volume.source)
     options: Json = {}
     if volume.volume is not None and volume.volume.nocopy:
         options["NoCopy"] = True
     if volume.volume is not None and volume.volume.subpath:
         options["Subpath"] = volume.volume.subpath
     if not known.external:
-        options["Labels"] = stack_labels(project, known.labels)
+        options["Labels"] = add_stack_label(project, known.labels)
         if known.driver or known.driver_opts:
             options["DriverConfig"] = {"Name": known.driver, "Options": dict(known.driver_opts)}
     if options:
         found["VolumeOptions"] = options
 
 
-def _files(
-    project: Project, service: Service, kind: str, files: Callable[[str, str], str]
+def _translate_files(
+    project: Project, service: ComposeService, kind: str, files: Callable[[str, str], str]
 ) -> list[Json]:
     references = service.secrets if kind == "secret" else service.configs
     known = project.secrets if kind == "secret" else project.configs
     found = []
     for each in references:
-        name = known[each.source].name or scoped(project, each.source)
+        name = known[each.source].name or prefix_with_stack(project, each.source)
         default = each.source if kind == "secret" else f"/{each.source}"
         target = {
             "Name": each.target or default,

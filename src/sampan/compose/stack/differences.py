@@ -1,6 +1,6 @@
-"""What changes when a service of a swarm gets the document that its stack's file asks for. Pure.
+"""The changes between a swarm service's spec and the one that its stack's file asks for. Pure.
 
-Both documents are brought to one form first: what is left out and what is spelled out as the
+Both documents are brought to one form first: a member that is left out and one that spells out the
 default mean the same, whichever client wrote them.
 """
 
@@ -43,41 +43,41 @@ TASK = "TaskTemplate"
 SECRETS = "/run/secrets/"  # where a target without a folder lies
 
 
-def differences(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> list[str]:
-    """One text each. Values are shown where they can't be anybody's secret."""
-    return list(dict.fromkeys(_compare((), _formed(held), _formed(wanted))))
+def list_differences(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> list[str]:
+    """Describe each difference between two specs; values that may be secret aren't shown."""
+    return list(dict.fromkeys(_compare((), _normalise_spec(held), _normalise_spec(wanted))))
 
 
 def has_same_tasks(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
-    """Whether both ask for the same containers."""
-    return bool(_formed(held).get(TASK) == _formed(wanted).get(TASK))
+    """Return whether both specs ask for the same containers."""
+    return bool(_normalise_spec(held).get(TASK) == _normalise_spec(wanted).get(TASK))
 
 
-def replaces_tasks(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
-    """Whether the tasks that run now have to go for it."""
-    before, after = _formed(held), _formed(wanted)
+def must_replace_tasks(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
+    """Return whether the running tasks are replaced when the service gets the wanted spec."""
+    before, after = _normalise_spec(held), _normalise_spec(wanted)
     return any(before.get(part) != after.get(part) for part in (TASK, "EndpointSpec"))
 
 
-def _formed(spec: Mapping[str, Any]) -> Json:
-    policies = {key: _policy(spec.get(key) or {}) for key in _POLICIES}
+def _normalise_spec(spec: Mapping[str, Any]) -> Json:
+    policies = {key: _normalise_policy(spec.get(key) or {}) for key in _POLICIES}
     labels = {key: text for key, text in (spec.get("Labels") or {}).items() if key != STACK_IMAGE}
-    found: Json = _pruned("", {**spec, **policies, "Labels": labels})
+    found: Json = _drop_defaults("", {**spec, **policies, "Labels": labels})
     if SCALES in labels:  # by itself: the number in a file says nothing
         found.get("Mode", {}).get("Replicated", {}).pop("Replicas", None)
     return found
 
 
-def _policy(policy: Mapping[str, Any]) -> Json:
-    """Only a parallelism of 0 says something: all at once."""
+def _normalise_policy(policy: Mapping[str, Any]) -> Json:
+    """Fill an update policy with defaults; of zero values only a parallelism of 0 is kept."""
     return POLICY | {key: part for key, part in policy.items() if part or key == "Parallelism"}
 
 
-def _pruned(inside: str, value: Any) -> Any:
-    """Without what is empty or a default; lists whose order says nothing are sorted."""
+def _drop_defaults(inside: str, value: Any) -> Any:
+    """Drop empty and default values, and sort the lists whose order means nothing."""
     if isinstance(value, Mapping):
         parts = {
-            key: _pruned("File" if (inside, key) == ("File", "Name") else key, part)
+            key: _drop_defaults("File" if (inside, key) == ("File", "Name") else key, part)
             for key, part in value.items()
         }
         return {
@@ -86,7 +86,7 @@ def _pruned(inside: str, value: Any) -> Any:
             if part not in (None, "", 0, False, [], {}) and part != DEFAULTS.get((inside, key))
         }
     if isinstance(value, list | tuple):
-        parts_of_list = [_pruned(inside, part) for part in value]
+        parts_of_list = [_drop_defaults(inside, part) for part in value]
         return (
             parts_of_list
             if inside in {"Args", "Command", "Test"}
@@ -102,9 +102,9 @@ def _compare(path: tuple[str, ...], before: Any, after: Any) -> Iterator[str]:
         return
     name = path[-1] if path else ""
     if name in {"Labels", "Sysctls", "Options"} or (isinstance(before, list) and name == "Env"):
-        old, new = _entries(before), _entries(after)
+        old, new = _to_mapping(before), _to_mapping(after)
         changed = sorted(key for key in old.keys() | new.keys() if old.get(key) != new.get(key))
-        yield f"{_word(path)} {', '.join(changed)}"
+        yield f"{_name_member(path)} {', '.join(changed)}"
     elif isinstance(before, dict) and isinstance(after, dict):
         for key in sorted(before.keys() | after.keys()):
             yield from _compare((*path, key), before.get(key), after.get(key))
@@ -113,20 +113,20 @@ def _compare(path: tuple[str, ...], before: Any, after: Any) -> Iterator[str]:
         for key in sorted(whole):
             yield from _compare((*path, key), (before or {}).get(key), (after or {}).get(key))
     elif name in VALUES_SHOWN:
-        yield f"{_word(path)} {before or 0} -> {after or 0}"
+        yield f"{_name_member(path)} {before or 0} -> {after or 0}"
     else:
-        yield _word(path)
+        yield _name_member(path)
 
 
-def _entries(value: Any) -> dict[str, str]:
-    """Of a mapping, or of texts KEY=VALUE."""
+def _to_mapping(value: Any) -> dict[str, str]:
+    """Return a mapping, or a list of KEY=VALUE texts, as a dict by key."""
     if isinstance(value, Mapping):
         return dict(value)
     return {text.partition("=")[0]: text for text in value or ()}
 
 
-def _word(path: tuple[str, ...]) -> str:
-    """`update order` for UpdateConfig.Order, `container labels`, `limits memory`, `mounts`."""
+def _name_member(path: tuple[str, ...]) -> str:
+    """Name a member for people: `update order` for UpdateConfig.Order, `limits memory`."""
     name = path[-1]
     text = WORDS.get(name) or "".join(
         f" {letter.lower()}" if letter.isupper() and place else letter.lower()

@@ -10,9 +10,14 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from sampan.compose.load.failures import BadKey
-from sampan.compose.model.attributes import Resource, UpdateConfig
-from sampan.compose.model.model import Project, Service
-from sampan.compose.stack.container import container_spec, pruned, scoped, stack_labels
+from sampan.compose.model.attributes import ResourceAmounts, UpdateConfig
+from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.stack.container import (
+    add_stack_label,
+    drop_unset,
+    make_container_spec,
+    prefix_with_stack,
+)
 from sampan.errors import InvalidArgument
 
 Json = dict[str, Any]
@@ -63,8 +68,8 @@ class NoImage(InvalidArgument):
         super().__init__(f"invalid image reference for service {service}: no image specified")
 
 
-def refusal(tree: Mapping[str, Any]) -> BadKey | None:
-    """The first key of a canonical tree that services of a swarm can't have."""
+def find_unsupported_key(tree: Mapping[str, Any]) -> BadKey | None:
+    """Return an error for the first key that a swarm's services can't have, or None."""
     for name, service in (tree.get("services") or {}).items():
         for key in UNSUPPORTED:
             if (service or {}).get(key):
@@ -73,42 +78,47 @@ def refusal(tree: Mapping[str, Any]) -> BadKey | None:
     return None
 
 
-def service_spec(project: Project, service: Service, files: Callable[[str, str], str]) -> Json:
-    """`files`: a secret's or config's id by kind and real name. Raises InvalidArgument."""
+def make_service_spec(
+    project: Project, service: ComposeService, files: Callable[[str, str], str]
+) -> Json:
+    """Return a swarm service's spec. Raises InvalidArgument.
+
+    `files` returns the id of a secret or config for its kind and real name.
+    """
     if not service.image:
         raise NoImage(service.name)
     deploy = service.deploy
     labels = {**(deploy.labels if deploy else {}), IMAGE: service.image}
     spec: Json = {
-        "Name": scoped(project, service.name),
-        "Labels": stack_labels(project, labels),
+        "Name": prefix_with_stack(project, service.name),
+        "Labels": add_stack_label(project, labels),
         "TaskTemplate": {
-            "ContainerSpec": container_spec(project, service, files),
-            "Resources": _resources(service),
-            "RestartPolicy": _restart(service),
-            "Placement": _placement(service),
-            "Networks": _networks(project, service),
-            "LogDriver": _log_driver(service),
+            "ContainerSpec": make_container_spec(project, service, files),
+            "Resources": _translate_resources(service),
+            "RestartPolicy": _translate_restart(service),
+            "Placement": _translate_placement(service),
+            "Networks": _translate_networks(project, service),
+            "LogDriver": _translate_log_driver(service),
             "ForceUpdate": 0,
         },
-        "Mode": _mode(service),
-        "UpdateConfig": _policy(deploy.update_config if deploy else None),
-        "RollbackConfig": _policy(deploy.rollback_config if deploy else None),
-        "EndpointSpec": _endpoint(service),
+        "Mode": _translate_mode(service),
+        "UpdateConfig": _translate_policy(deploy.update_config if deploy else None),
+        "RollbackConfig": _translate_policy(deploy.rollback_config if deploy else None),
+        "EndpointSpec": _translate_endpoint(service),
     }
-    return pruned(spec)
+    return drop_unset(spec)
 
 
 # --- the task ------------------------------------------------------------------------------------
 
 
-def _resources(service: Service) -> Json:
+def _translate_resources(service: ComposeService) -> Json:
     deploy = service.deploy
-    limits = _amounts(deploy.resources.limits if deploy else None)
-    reservations = _amounts(deploy.resources.reservations if deploy else None)
+    limits = _translate_amounts(deploy.resources.limits if deploy else None)
+    reservations = _translate_amounts(deploy.resources.reservations if deploy else None)
     # keys of services that aren't deployed mean the same
     if service.cpus:
-        limits.setdefault("NanoCPUs", _nano(service.cpus))
+        limits.setdefault("NanoCPUs", _to_nano_cpus(service.cpus))
     if service.mem_limit:
         limits.setdefault("MemoryBytes", int(service.mem_limit))
     if service.pids_limit > 0:
@@ -119,11 +129,11 @@ def _resources(service: Service) -> Json:
     return {key: value for key, value in parts.items() if value}
 
 
-def _amounts(amounts: Resource | None) -> Json:
+def _translate_amounts(amounts: ResourceAmounts | None) -> Json:
     if amounts is None:
         return {}
     found: Json = {
-        "NanoCPUs": _nano(amounts.cpus),
+        "NanoCPUs": _to_nano_cpus(amounts.cpus),
         "MemoryBytes": int(amounts.memory),
         "Pids": amounts.pids,
         "GenericResources": [
@@ -140,11 +150,11 @@ def _amounts(amounts: Resource | None) -> Json:
     return {key: value for key, value in found.items() if value}
 
 
-def _nano(cpus: float) -> int:
+def _to_nano_cpus(cpus: float) -> int:
     return round(float(cpus) * 1000) * 1_000_000
 
 
-def _restart(service: Service) -> Json | None:
+def _translate_restart(service: ComposeService) -> Json | None:
     policy = service.deploy.restart_policy if service.deploy else None
     if policy is not None:
         found: Json = {
@@ -163,7 +173,7 @@ def _restart(service: Service) -> Json | None:
     return {"Condition": "none" if word in {"no", "false"} else "any"}
 
 
-def _placement(service: Service) -> Json | None:
+def _translate_placement(service: ComposeService) -> Json | None:
     placement = service.deploy.placement if service.deploy else None
     if placement is None:
         return None
@@ -177,13 +187,13 @@ def _placement(service: Service) -> Json | None:
     return {key: value for key, value in found.items() if value} or None
 
 
-def _networks(project: Project, service: Service) -> list[Json]:
+def _translate_networks(project: Project, service: ComposeService) -> list[Json]:
     found = []
     for key in service.networks_by_priority():
         attachment = service.networks[key]
         network = project.networks[key]
         aliases = list(attachment.aliases) if attachment else []
-        entry: Json = {"Target": network.name or scoped(project, key)}
+        entry: Json = {"Target": network.name or prefix_with_stack(project, key)}
         entry["Aliases"] = [*aliases, service.name]
         if attachment and attachment.driver_opts:
             entry["DriverOpts"] = dict(attachment.driver_opts)
@@ -191,14 +201,14 @@ def _networks(project: Project, service: Service) -> list[Json]:
     return sorted(found, key=lambda each: str(each["Target"]))
 
 
-def _log_driver(service: Service) -> Json | None:
+def _translate_log_driver(service: ComposeService) -> Json | None:
     logging = service.logging
     if logging is None:
         return None
     return {"Name": logging.driver, "Options": dict(logging.options)}
 
 
-def _mode(service: Service) -> Json:
+def _translate_mode(service: ComposeService) -> Json:
     deploy = service.deploy
     word = deploy.mode if deploy else ""
     if word == "global":
@@ -215,7 +225,7 @@ def _mode(service: Service) -> Json:
     return {"Replicated": {"Replicas": service.replicas}}
 
 
-def _policy(config: UpdateConfig | None) -> Json | None:
+def _translate_policy(config: UpdateConfig | None) -> Json | None:
     if config is None:
         return None
     return {
@@ -228,7 +238,7 @@ def _policy(config: UpdateConfig | None) -> Json | None:
     }
 
 
-def _endpoint(service: Service) -> Json:
+def _translate_endpoint(service: ComposeService) -> Json:
     ports = []
     for port in service.ports:
         first, _, last = port.published.partition("-")

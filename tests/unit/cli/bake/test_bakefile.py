@@ -4,7 +4,7 @@ import pytest
 
 from sampan.cli.bake.attributes import Overrides
 from sampan.cli.bake.bakefile import BakeFile
-from sampan.cli.bake.targets import list_words, order
+from sampan.cli.bake.targets import list_words, order_targets
 from sampan.errors import SampanError
 
 FILE = """
@@ -82,7 +82,7 @@ def test_groups_and_matrices_are_resolved_and_needs_come_first():
     chosen, groups = file.list_chosen(["default"], targets)
     assert chosen == ["web", "worker-1-0", "worker-2-0"]
     assert groups["worker"] == ["worker-1-0", "worker-2-0"]
-    assert order(chosen, targets) == ["base", *chosen]
+    assert order_targets(chosen, targets) == ["base", *chosen]
 
 
 def test_a_later_file_changes_single_attributes():

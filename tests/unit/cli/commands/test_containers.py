@@ -55,7 +55,7 @@ def test_run_detached_prints_the_id_and_still_waits_first(sampan, runnable):
 
 
 def test_run_tells_the_size_of_the_terminal_before_the_start(sampan, runnable, monkeypatch):
-    monkeypatch.setattr("sampan.cli.terminal.size", lambda _descriptor: (33, 101))
+    monkeypatch.setattr("sampan.cli.terminal.get_size", lambda _descriptor: (33, 101))
     assert sampan("run", "-d", "-t", "busybox", "sh").status == 0
     assert runnable.requests[0].json["HostConfig"]["ConsoleSize"] == [33, 101]
 

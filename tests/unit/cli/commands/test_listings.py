@@ -3,8 +3,8 @@ import time
 
 import pytest
 
-from sampan.cli.commands.containers.listing import ports_text
-from sampan.cli.commands.images.listing import rows
+from sampan.cli.commands.containers.listing import format_ports
+from sampan.cli.commands.images.listing import list_rows
 
 CONTAINER = {
     "Id": "f" * 64,
@@ -79,8 +79,8 @@ def test_ports_join_to_ranges():
         return {"PrivatePort": private, "PublicPort": public, "IP": address, "Type": kind}
 
     both = [port(81, 81, "0.0.0.0"), port(80, 80, "0.0.0.0"), port(80, 80, "::")]
-    assert ports_text(both) == "0.0.0.0:80-81->80-81/tcp, [::]:80->80/tcp"
-    assert ports_text([port(9000, kind="udp"), port(80, 8080, "0.0.0.0")]) == (
+    assert format_ports(both) == "0.0.0.0:80-81->80-81/tcp, [::]:80->80/tcp"
+    assert format_ports([port(9000, kind="udp"), port(80, 8080, "0.0.0.0")]) == (
         "9000/udp, 0.0.0.0:8080->80/tcp"
     )
 
@@ -91,13 +91,13 @@ def test_images_have_a_row_per_tag_and_for_names_without_a_tag():
         "RepoTags": ["a:1", "localhost:5000/a:2"],
         "RepoDigests": ["b@sha256:2"],
     }
-    assert [row["_name"] for row in rows([image])] == [
+    assert [row["_name"] for row in list_rows([image])] == [
         ("a", "1", "<none>"),
         ("localhost:5000/a", "2", "<none>"),
         ("b", "<none>", "sha256:2"),
     ]
     bare = {"Id": "sha256:1", "RepoTags": ["<none>:<none>"], "RepoDigests": None}
-    assert [row["_name"] for row in rows([bare])] == [("<none>", "<none>", "<none>")]
+    assert [row["_name"] for row in list_rows([bare])] == [("<none>", "<none>", "<none>")]
 
 
 def test_images_are_listed_newest_first(sampan, engine):

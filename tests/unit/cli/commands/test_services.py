@@ -1,6 +1,6 @@
 """Verbs of services: what they send, which columns they print."""
 
-from sampan.cli.commands.services.listing import ports_text, replicas_text
+from sampan.cli.commands.services.listing import format_ports, format_replicas
 from unit.cli.commands.service import DIGEST, NODE, SERVICE, TASK, sent, variant
 
 
@@ -163,7 +163,7 @@ def test_ports_next_to_each_other_are_joined():
 
     ports = [port(number, PublishMode="ingress") for number in (81, 80, 90)]
     ports.append(port(99, PublishMode="host"))
-    assert ports_text({"Endpoint": {"Ports": ports}}) == "*:80-81->80-81/tcp, *:90->90/tcp"
+    assert format_ports({"Endpoint": {"Ports": ports}}) == "*:80-81->80-81/tcp, *:90->90/tcp"
 
 
 def test_replicas_of_jobs_say_how_many_are_through():
@@ -171,7 +171,7 @@ def test_replicas_of_jobs_say_how_many_are_through():
         "Spec": {"Mode": {"ReplicatedJob": {"TotalCompletions": 5}}, "TaskTemplate": {}},
         "ServiceStatus": {"RunningTasks": 1, "DesiredTasks": 1, "CompletedTasks": 2},
     }
-    assert replicas_text(job) == "1/1 (2/5 completed)"
+    assert format_replicas(job) == "1/1 (2/5 completed)"
 
 
 def test_service_ps_puts_older_tasks_below(sampan, engine):

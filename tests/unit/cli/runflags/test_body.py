@@ -1,14 +1,14 @@
 import pytest
 
 from sampan.cli.flags import FlagError, parse
-from sampan.cli.runflags.body import create_body
+from sampan.cli.runflags.body import make_body
 from sampan.cli.runflags.table import SHARED
 from sampan.errors import InvalidArgument
 
 
 def body(*words):
     flags, rest = parse(SHARED, [*words, "busybox"], interspersed=False)
-    return create_body(flags, rest, {})
+    return make_body(flags, rest, {})
 
 
 def host(*words):
@@ -190,5 +190,5 @@ def test_attach_flags():
 
 def test_proxies_fill_what_is_not_set():
     flags, rest = parse(SHARED, ["-e", "HTTP_PROXY=mine", "busybox"], interspersed=False)
-    env = create_body(flags, rest, {"HTTP_PROXY": "x", "NO_PROXY": "y"})["Env"]
+    env = make_body(flags, rest, {"HTTP_PROXY": "x", "NO_PROXY": "y"})["Env"]
     assert env == ["HTTP_PROXY=mine", "NO_PROXY=y"]

@@ -6,10 +6,10 @@ import pytest
 
 from sampan.client.errors import EngineError
 from sampan.compose.apply.batch import find_pairs, follow
-from sampan.compose.apply.containers import Containers
+from sampan.compose.apply.containers import ProjectContainers
 from sampan.compose.model.attributes import DependsOn, FileReference
-from sampan.compose.model.model import FileObject, Network, Project, Service
-from sampan.compose.plan.observe import Observed, ObservedContainer
+from sampan.compose.model.model import ComposeNetwork, ComposeService, FileObject, Project
+from sampan.compose.plan.observe import ObservedContainer, ObservedProject
 from sampan.compose.plan.plan import PlanOptions, plan_up
 from sampan.lib.records import replace
 
@@ -21,17 +21,21 @@ def project_of(*services, **changes):
         name="p",
         working_dir=Path("/w"),
         services={service.name: service for service in services},
-        networks={"default": Network(name="p_default")},
+        networks={"default": ComposeNetwork(name="p_default")},
     )
     return replace(found, **changes)
 
 
 def service_of(name, **changes):
-    return replace(Service(name=name, image="busybox", networks={"default": None}), **changes)
+    return replace(
+        ComposeService(name=name, image="busybox", networks={"default": None}), **changes
+    )
 
 
 def pairs_of(project, observed=None, **options):
-    return find_pairs(project, plan_up(project, observed or Observed(), PlanOptions(**options)))
+    return find_pairs(
+        project, plan_up(project, observed or ObservedProject(), PlanOptions(**options))
+    )
 
 
 def test_new_containers_go_together_dependencies_first():
@@ -63,7 +67,7 @@ def test_containers_that_are_there_or_arent_started_go_step_by_step():
     stopped = ObservedContainer(
         id="1", name="p-web-1", service="web", number=1, image="sha256:1", config_hash="other"
     )
-    assert not pairs_of(project, Observed(containers=(stopped,)))
+    assert not pairs_of(project, ObservedProject(containers=(stopped,)))
     assert not pairs_of(project, start=False)
 
 
@@ -93,7 +97,7 @@ def pairs():
 
 
 def test_progress_is_told_as_step_by_step(pairs):
-    progress, containers = Progress(), Containers(Observed())
+    progress, containers = Progress(), ProjectContainers(ObservedProject())
     rows = [("p-db-1", "id"), ("p-web-1", "id"), ("p-db-1",), ("p-web-1",)]
     assert follow(news_of(*rows), pairs, progress, containers) == ["careful", "careful"]
     assert progress.said == [
@@ -110,7 +114,7 @@ def test_progress_is_told_as_step_by_step(pairs):
 
 
 def test_a_failure_is_raised_after_all_has_ended(pairs):
-    progress, containers = Progress(), Containers(Observed())
+    progress, containers = Progress(), ProjectContainers(ObservedProject())
     rows = [("p-db-1", "id"), ("p-db-1", "error"), ("p-web-1", "id")]
     with pytest.raises(EngineError, match="no"):
         follow(news_of(*rows), pairs, progress, containers)

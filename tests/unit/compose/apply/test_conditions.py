@@ -8,20 +8,20 @@ from sampan.compose.apply.conditions import (
     COMPLETED,
     HEALTHY,
     RUNNING_OR_HEALTHY,
+    ConditionWaiter,
+    ContainerExited,
     DependencyFailed,
     DependencyMissing,
-    Ended,
-    Member,
     NoHealthcheck,
     NotCompleted,
+    ServiceContainer,
     Unhealthy,
-    Waiting,
-    verdict,
+    is_condition_met,
 )
-from sampan.compose.apply.progress import Event, Phase
+from sampan.compose.apply.progress import StepEvent, StepPhase
 from sampan.compose.model.attributes import DependsOn
 
-DB = Member("id", "p-db-1", "db")
+DB = ServiceContainer("id", "p-db-1", "db")
 
 
 def inspected(status: str, *, health: str = "", code: int = 0) -> dict[str, Any]:
@@ -46,7 +46,7 @@ def inspected(status: str, *, health: str = "", code: int = 0) -> dict[str, Any]
     ],
 )
 def test_verdicts(found: dict[str, Any], condition: str, holds: bool) -> None:
-    assert verdict(DB, found, condition) is holds
+    assert is_condition_met(DB, found, condition) is holds
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def test_verdicts(found: dict[str, Any], condition: str, holds: bool) -> None:
     [
         (inspected("running"), HEALTHY, NoHealthcheck, "p-db-1 has no healthcheck configured"),
         (inspected("running", health="unhealthy"), HEALTHY, Unhealthy, "p-db-1 is unhealthy"),
-        (inspected("exited", code=3), HEALTHY, Ended, r"p-db-1 exited \(3\)"),
+        (inspected("exited", code=3), HEALTHY, ContainerExited, r"p-db-1 exited \(3\)"),
         (inspected("exited", code=4), COMPLETED, NotCompleted, "complete successfully: exit 4"),
     ],
 )
@@ -62,7 +62,7 @@ def test_what_can_not_hold_any_more(
     found: dict[str, Any], condition: str, failure: type[Exception], told: str
 ) -> None:
     with pytest.raises(failure, match=told):
-        verdict(DB, found, condition)
+        is_condition_met(DB, found, condition)
 
 
 class Answers:
@@ -77,15 +77,15 @@ class Answers:
 
 class Seen:
     def __init__(self) -> None:
-        self.events: list[Event] = []
+        self.events: list[StepEvent] = []
 
-    def report(self, event: Event) -> None:
+    def report(self, event: StepEvent) -> None:
         self.events.append(event)
 
 
 def waited(api: Answers, seen: Seen, **how: Any) -> None:
     wanted = {"db": DependsOn(**how)}
-    Waiting(api, seen).dependencies("web", wanted, {"db": [DB]})  # type: ignore[arg-type]
+    ConditionWaiter(api, seen).dependencies("web", wanted, {"db": [DB]})  # type: ignore[arg-type]
 
 
 def test_waits_until_healthy_and_reports_it() -> None:
@@ -112,7 +112,7 @@ def test_one_without_a_health_check_that_is_just_ending_says_how_it_ended() -> N
 def test_one_that_is_not_required_only_warns() -> None:
     seen = Seen()
     waited(Answers(inspected("exited", code=1)), seen, condition=COMPLETED, required=False)
-    assert seen.events[-1].phase is Phase.WARNING
+    assert seen.events[-1].phase is StepPhase.WARNING
 
 
 def test_a_started_dependency_is_not_asked_about() -> None:
@@ -121,7 +121,7 @@ def test_a_started_dependency_is_not_asked_about() -> None:
 
 def test_a_dependency_without_containers_is_missing() -> None:
     with pytest.raises(DependencyMissing, match="web is missing dependency db"):
-        Waiting(Answers(), Seen()).dependencies(  # type: ignore[arg-type]
+        ConditionWaiter(Answers(), Seen()).dependencies(  # type: ignore[arg-type]
             "web", {"db": DependsOn(condition=HEALTHY)}, {}
         )
 

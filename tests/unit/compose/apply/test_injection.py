@@ -4,12 +4,12 @@ import io
 import tarfile
 import time
 
-from sampan.compose.apply.injection import file_archive
+from sampan.compose.apply.injection import pack_file
 from sampan.compose.model.attributes import FileReference
 
 
 def test_files_are_of_today() -> None:
-    archive = file_archive("/usr/share/page", b"text", FileReference(source="page"))
+    archive = pack_file("/usr/share/page", b"text", FileReference(source="page"))
     with tarfile.open(fileobj=io.BytesIO(archive)) as found:
         members = found.getmembers()
         assert [each.name for each in members] == ["usr", "usr/share", "usr/share/page"]

@@ -4,15 +4,15 @@ from threading import Event, Lock
 
 import pytest
 
-from sampan.compose.apply.parallel import Step, gather, run_steps
+from sampan.compose.apply.parallel import ParallelStep, gather, run_steps
 
 
 def test_a_step_begins_when_those_before_it_have_ended() -> None:
     done: list[str] = []
     steps = [
-        Step("c", lambda: done.append("c"), frozenset({"a", "b"})),
-        Step("a", lambda: done.append("a")),
-        Step("b", lambda: done.append("b"), frozenset({"a", "elsewhere"})),
+        ParallelStep("c", lambda: done.append("c"), frozenset({"a", "b"})),
+        ParallelStep("a", lambda: done.append("a")),
+        ParallelStep("b", lambda: done.append("b"), frozenset({"a", "elsewhere"})),
     ]
     run_steps(steps)
     assert done == ["a", "b", "c"]
@@ -44,7 +44,7 @@ def test_the_limit_holds() -> None:
         with lock:
             running -= 1
 
-    run_steps([Step(str(number), work) for number in range(6)], 2)
+    run_steps([ParallelStep(str(number), work) for number in range(6)], 2)
     assert most == 2
 
 
@@ -54,7 +54,7 @@ def test_after_a_failure_nothing_new_begins() -> None:
     def fail() -> None:
         raise ValueError("broken")
 
-    steps = [Step("a", fail), Step("b", lambda: done.append("b"), frozenset({"a"}))]
+    steps = [ParallelStep("a", fail), ParallelStep("b", lambda: done.append("b"), frozenset({"a"}))]
     with pytest.raises(ValueError, match="broken"):
         run_steps(steps)
     assert done == []

@@ -5,40 +5,52 @@ from typing import Any
 
 import pytest
 
-from sampan.compose.apply.create_inputs import Inherited, Surroundings
+from sampan.compose.apply.create_inputs import CreateInputs, Inherited
 from sampan.compose.apply.mounts import ExternalFile
-from sampan.compose.apply.oneoff import OneOff, changed_service, oneoff_body
-from sampan.compose.apply.references import NothingToShare, hash_of, resolved
-from sampan.compose.apply.translate import NotHonoured, create_body
+from sampan.compose.apply.oneoff import OneOff, apply_choices, make_oneoff_body
+from sampan.compose.apply.references import (
+    NothingToShare,
+    hash_resolved_service,
+    resolve_references,
+)
+from sampan.compose.apply.translate import NotHonoured, make_create_body
 from sampan.compose.model.attributes import (
     BindOptions,
     DependsOn,
     Deploy,
-    DeviceMapping,
-    DeviceRequest,
+    DeployResources,
     FileReference,
     Healthcheck,
     NetworkAttachment,
-    Port,
-    Provider,
-    Resource,
-    Resources,
+    RequestedDevices,
+    ResourceAmounts,
     RestartPolicy,
-    TmpfsOptions,
-    Ulimit,
+    ServiceDevice,
+    ServicePort,
+    ServiceProvider,
+    ServiceUlimit,
+    TmpfsSettings,
     VolumeMount,
     VolumeOptions,
 )
-from sampan.compose.model.model import FileObject, Network, Project, Service, Volume
+from sampan.compose.model.model import (
+    ComposeNetwork,
+    ComposeService,
+    ComposeVolume,
+    FileObject,
+    Project,
+)
 from sampan.compose.model.scalars import Bytes, Duration, Float32
 from sampan.lib.records import replace
 
-AROUND = Surroundings(name="p-web-1", config_hash="h", image="sha256:1")
+AROUND = CreateInputs(name="p-web-1", config_hash="h", image="sha256:1")
 
 
-def body_of(around: Surroundings = AROUND, **changes: Any) -> Any:
-    service = replace(Service(name="web", image="busybox", networks={"default": None}), **changes)
-    return create_body(project(), service, around)
+def body_of(around: CreateInputs = AROUND, **changes: Any) -> Any:
+    service = replace(
+        ComposeService(name="web", image="busybox", networks={"default": None}), **changes
+    )
+    return make_create_body(project(), service, around)
 
 
 def project() -> Project:
@@ -46,8 +58,11 @@ def project() -> Project:
         name="p",
         working_dir=Path("/w"),
         files=(Path("/w/compose.yaml"),),
-        networks={"default": Network(name="p_default"), "back": Network(name="p_back")},
-        volumes={"named": Volume(name="p_named")},
+        networks={
+            "default": ComposeNetwork(name="p_default"),
+            "back": ComposeNetwork(name="p_back"),
+        },
+        volumes={"named": ComposeVolume(name="p_named")},
         secrets={"s": FileObject(name="p_s", file="/w/s.txt"), "e": FileObject(external=True)},
         configs={"c": FileObject(name="p_c", file="/w/c.txt"), "i": FileObject(content="x")},
     )
@@ -87,9 +102,9 @@ def test_a_variable_without_value_stands_alone() -> None:
 
 def test_ports_bind_and_expose() -> None:
     ports = (
-        Port(target=80, published="8080", protocol="tcp"),
-        Port(target=80, published="8081", host_ip="127.0.0.1", protocol="tcp"),
-        Port(target=53, protocol="udp"),
+        ServicePort(target=80, published="8080", protocol="tcp"),
+        ServicePort(target=80, published="8081", host_ip="127.0.0.1", protocol="tcp"),
+        ServicePort(target=53, protocol="udp"),
     )
     body = body_of(ports=ports, expose=("99",))
     assert sorted(body["ExposedPorts"]) == ["53/udp", "80/tcp", "99"]
@@ -138,7 +153,7 @@ def test_the_short_mount_form_is_used_where_it_says_all() -> None:
         ),
         (VolumeMount(type="volume", target="/b"), {"Type": "volume", "VolumeOptions": {}}),
         (
-            VolumeMount(type="tmpfs", target="/b", tmpfs=TmpfsOptions(size=Bytes(5), mode=448)),
+            VolumeMount(type="tmpfs", target="/b", tmpfs=TmpfsSettings(size=Bytes(5), mode=448)),
             {"Type": "tmpfs", "TmpfsOptions": {"SizeBytes": 5, "Mode": 448}},
         ),
         (
@@ -211,9 +226,9 @@ def test_a_network_mode_has_no_endpoints() -> None:
 
 
 def test_limits_of_deploy_win() -> None:
-    resources = Resources(
-        limits=Resource(cpus=Float32(0.5), memory=Bytes(64), pids=7),
-        reservations=Resource(memory=Bytes(32)),
+    resources = DeployResources(
+        limits=ResourceAmounts(cpus=Float32(0.5), memory=Bytes(64), pids=7),
+        reservations=ResourceAmounts(memory=Bytes(32)),
     )
     deploy = Deploy(
         resources=resources,
@@ -240,10 +255,10 @@ def test_restart_policies(restart: str, policy: dict[str, object]) -> None:
 def test_devices_and_limits_of_processes() -> None:
     host = body_of(
         devices=(
-            DeviceMapping(source="/dev/null", target="/dev/x", permissions="rw"),
-            DeviceMapping(source="v.com/c=all", target="v.com/c=all"),
+            ServiceDevice(source="/dev/null", target="/dev/x", permissions="rw"),
+            ServiceDevice(source="v.com/c=all", target="v.com/c=all"),
         ),
-        ulimits={"nofile": Ulimit(single=5), "nproc": Ulimit(soft=1, hard=2)},
+        ulimits={"nofile": ServiceUlimit(single=5), "nproc": ServiceUlimit(soft=1, hard=2)},
     )["HostConfig"]
     assert [device["PathOnHost"] for device in host["Devices"]] == ["/dev/null"]
     assert host["DeviceRequests"] == [{"Driver": "cdi", "DeviceIDs": ["v.com/c=all"]}]
@@ -264,8 +279,8 @@ def test_health_checks_and_grace_periods() -> None:
 @pytest.mark.parametrize(
     ("change", "key"),
     [
-        ({"provider": Provider(type="x")}, "provider"),
-        ({"gpus": (DeviceRequest(count=-1),)}, "gpus"),
+        ({"provider": ServiceProvider(type="x")}, "provider"),
+        ({"gpus": (RequestedDevices(count=-1),)}, "gpus"),
         ({"use_api_socket": True}, "use_api_socket"),
     ],
 )
@@ -275,25 +290,27 @@ def test_what_can_not_be_honoured_is_refused_by_name(change: dict[str, object], 
 
 
 def test_references_are_resolved_before_hashing() -> None:
-    service = Service(name="side", network_mode="service:main", volumes_from=("main:ro",))
-    known = resolved(service, {"main": ["abc"]})
+    service = ComposeService(name="side", network_mode="service:main", volumes_from=("main:ro",))
+    known = resolve_references(service, {"main": ["abc"]})
     assert (known.network_mode, known.volumes_from) == ("container:abc", ("abc:ro",))
-    assert hash_of(known) == hash_of(replace(known, volumes_from=("abc",)))
+    assert hash_resolved_service(known) == hash_resolved_service(
+        replace(known, volumes_from=("abc",))
+    )
     with pytest.raises(
         NothingToShare, match="cannot share network namespace with service main: container missing"
     ):
-        resolved(service, {})
+        resolve_references(service, {})
 
 
 def test_a_one_off_container_has_its_own_command_and_no_ports() -> None:
-    service = Service(
+    service = ComposeService(
         name="web",
         image="busybox",
         restart="always",
         container_name="fixed",
         command=("serve",),
         networks={"default": None},
-        ports=(Port(target=80, published="80", protocol="tcp"),),
+        ports=(ServicePort(target=80, published="80", protocol="tcp"),),
         volumes=(VolumeMount(type="volume", source="named", target="/v"),),
     )
     choices = OneOff(
@@ -303,9 +320,9 @@ def test_a_one_off_container_has_its_own_command_and_no_ports() -> None:
         ports=["81:81"],
         remove=True,
     )
-    changed = changed_service(service, choices, "/w")
-    around = Surroundings(slug="a" * 64, name="p-web-run-aaaaaaaaaaaa", aliases=False)
-    body = oneoff_body(project(), changed, choices, around)
+    changed = apply_choices(service, choices, "/w")
+    around = CreateInputs(slug="a" * 64, name="p-web-run-aaaaaaaaaaaa", aliases=False)
+    body = make_oneoff_body(project(), changed, choices, around)
     host = body["HostConfig"]
     assert (body["Cmd"], body["Env"], body["StdinOnce"]) == (["env"], ["Z=9"], True)
     assert (host["AutoRemove"], host["RestartPolicy"]["Name"]) == (True, "no")
@@ -318,6 +335,6 @@ def test_a_one_off_container_has_its_own_command_and_no_ports() -> None:
 
 
 def test_an_entrypoint_from_the_command_line_drops_the_command() -> None:
-    service = Service(name="web", command=("serve",))
-    changed = changed_service(service, OneOff(entrypoint="sh -c 'a b'"), "/w")
+    service = ComposeService(name="web", command=("serve",))
+    changed = apply_choices(service, OneOff(entrypoint="sh -c 'a b'"), "/w")
     assert (changed.entrypoint, changed.command) == (("sh", "-c", "a b"), ())

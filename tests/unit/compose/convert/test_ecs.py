@@ -2,11 +2,11 @@
 
 import pytest
 
-from sampan.compose.convert.ecs import ecs
+from sampan.compose.convert.ecs import convert_to_ecs
 from sampan.compose.convert.ecs_container import HANDLED, REASONS
-from sampan.compose.convert.source import load
+from sampan.compose.convert.source import load_source
 from sampan.compose.load.load import LoadOptions
-from sampan.compose.model.model import Service
+from sampan.compose.model.model import ComposeService
 
 
 @pytest.fixture
@@ -14,7 +14,7 @@ def convert(tmp_path):
     def run(text):
         (tmp_path / "compose.yaml").write_text(text)
         options = LoadOptions(working_directory=tmp_path, project_name="shop")
-        return ecs(load(options))
+        return convert_to_ecs(load_source(options))
 
     return run
 
@@ -29,7 +29,7 @@ def keys_of(report, kind="dropped"):
 
 
 def test_every_handled_and_explained_key_is_a_key():
-    assert set(Service.__fields__) >= HANDLED | set(REASONS)
+    assert set(ComposeService.__fields__) >= HANDLED | set(REASONS)
     assert not HANDLED & set(REASONS)
 
 

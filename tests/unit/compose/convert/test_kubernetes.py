@@ -4,11 +4,11 @@ import base64
 
 import pytest
 
-from sampan.compose.convert.kubernetes import HANDLED, REASONS, kubernetes
-from sampan.compose.convert.names import Names, dns_label, literal
-from sampan.compose.convert.source import load
+from sampan.compose.convert.kubernetes import HANDLED, REASONS, convert_to_kubernetes
+from sampan.compose.convert.names import UniqueLabels, escape_dollars, make_dns_label
+from sampan.compose.convert.source import load_source
 from sampan.compose.load.load import LoadOptions
-from sampan.compose.model.model import Service
+from sampan.compose.model.model import ComposeService
 
 
 @pytest.fixture
@@ -18,7 +18,7 @@ def convert(tmp_path):
         settings = LoadOptions(
             working_directory=tmp_path, environment=environment or {}, project_name="shop"
         )
-        manifests, report = kubernetes(load(settings), **options)
+        manifests, report = convert_to_kubernetes(load_source(settings), **options)
         return {(each["kind"], each["metadata"]["name"]): each for each in manifests}, report
 
     return run
@@ -37,7 +37,7 @@ def keys_of(report, kind="dropped"):
 
 
 def test_every_handled_and_explained_key_is_a_key():
-    assert set(Service.__fields__) >= HANDLED | set(REASONS)
+    assert set(ComposeService.__fields__) >= HANDLED | set(REASONS)
     assert not HANDLED & set(REASONS)
 
 
@@ -48,7 +48,7 @@ def test_words_keep_what_kubernetes_would_expand(convert):
     assert container["args"] == ["echo", "$$(A)", "$B"]
     assert container["env"] == [{"name": "C", "value": "$$(A)"}]
     assert not report.entries
-    assert literal("$HOME") == "$HOME"
+    assert escape_dollars("$HOME") == "$HOME"
 
 
 def test_env_files_become_a_config_map_below_the_own_variables(convert, tmp_path):
@@ -283,9 +283,9 @@ def test_names_become_dns_labels_and_stay_apart(convert):
     found, report = convert("services: {My_App: {image: a}, my.app: {image: a}}")
     assert {name for kind, name in found if kind == "Deployment"} == {"my-app", "my-app-2"}
     assert len(keys_of(report, "changed")) == 2
-    assert dns_label("9lives") == "x-9lives"
-    assert len(dns_label("a" * 100)) <= 63
-    names = Names()
+    assert make_dns_label("9lives") == "x-9lives"
+    assert len(make_dns_label("a" * 100)) <= 63
+    names = UniqueLabels()
     assert [names.of("a"), names.of("a"), names.of("A")] == ["a", "a", "a-2"]
 
 

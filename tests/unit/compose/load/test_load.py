@@ -7,8 +7,14 @@ from sampan.compose.load.files import NoComposeFile
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.load.schema import COMPOSE, load_schema
 from sampan.compose.load.selection import NoSuchService
-from sampan.compose.model.attributes import Deploy, Healthcheck, Hook, StartHook
-from sampan.compose.model.model import FileObject, Model, Network, Service, Volume
+from sampan.compose.model.attributes import Deploy, Healthcheck, LifecycleHook, StartHook
+from sampan.compose.model.model import (
+    ComposeNetwork,
+    ComposeService,
+    ComposeVolume,
+    FileObject,
+    Model,
+)
 from sampan.errors import InvalidArgument, Unsupported
 
 
@@ -287,15 +293,15 @@ def keys_of(schema, rule):
 @pytest.mark.parametrize(
     ("rule", "record"),
     [
-        ("service", Service),
-        ("network", Network),
-        ("volume", Volume),
+        ("service", ComposeService),
+        ("network", ComposeNetwork),
+        ("volume", ComposeVolume),
         ("secret", FileObject),
         ("config", FileObject),
         ("model", Model),
         ("deployment", Deploy),
         ("healthcheck", Healthcheck),
-        ("service_hook", Hook),
+        ("service_hook", LifecycleHook),
         ("pre_start_hook", StartHook),
     ],
 )
@@ -303,7 +309,7 @@ def test_records_have_every_key_of_the_schema(rule, record):
     schema = load_schema(COMPOSE)
     fields = set(record.__fields__)
     missing = keys_of(schema, schema["$defs"][rule]) - fields
-    assert missing <= ({"extends"} if record is Service else set())
+    assert missing <= ({"extends"} if record is ComposeService else set())
 
 
 def test_a_folder_behind_a_link_names_the_project_as_the_link_does(tmp_path, monkeypatch):

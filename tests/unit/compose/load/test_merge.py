@@ -1,12 +1,12 @@
 import pytest
 
 from sampan.compose.load.failures import BadKey
-from sampan.compose.load.merge import merge, unique
+from sampan.compose.load.merge import drop_redefined, merge
 
 
 def merged(base, over):
     tree = merge({"services": {"web": base}}, {"services": {"web": over}})
-    return unique(tree)["services"]["web"]
+    return drop_redefined(tree)["services"]["web"]
 
 
 @pytest.mark.parametrize(

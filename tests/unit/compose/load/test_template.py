@@ -1,6 +1,11 @@
 import pytest
 
-from sampan.compose.load.template import BadTemplate, VariableMissing, references, substitute
+from sampan.compose.load.template import (
+    BadInterpolation,
+    RequiredVariableMissing,
+    list_references,
+    substitute,
+)
 
 VALUES = {"SET": "value", "EMPTY": "", "A1": "x"}
 
@@ -45,7 +50,7 @@ def test_unset_names_without_default_are_reported():
 
 @pytest.mark.parametrize("text", ["${", "${}", "${A", "${A:}", "${A!b}", "${1}", "x${A b}"])
 def test_unfinished_references_are_refused(text):
-    with pytest.raises(BadTemplate):
+    with pytest.raises(BadInterpolation):
         substitute(text, VALUES.get)
 
 
@@ -58,18 +63,18 @@ def test_unfinished_references_are_refused(text):
     ],
 )
 def test_required_variables_say_why(text, message):
-    with pytest.raises(VariableMissing) as caught:
+    with pytest.raises(RequiredVariableMissing) as caught:
         substitute(text, VALUES.get)
     assert caught.value.message == message
 
 
 def test_references_reach_into_defaults():
-    found = [(each.name, each.operator) for each in references("$A ${B:-${C:?x}} $$D ${E")]
+    found = [(each.name, each.operator) for each in list_references("$A ${B:-${C:?x}} $$D ${E")]
     assert found == []
-    found = [(each.name, each.operator) for each in references("$A ${B:-${C:?x}} $$D")]
+    found = [(each.name, each.operator) for each in list_references("$A ${B:-${C:?x}} $$D")]
     assert found == [("A", ""), ("B", ":-"), ("C", ":?")]
 
 
 def test_depth_is_bounded():
-    with pytest.raises(BadTemplate):
+    with pytest.raises(BadInterpolation):
         substitute("${A:-" * 60 + "}" * 60, VALUES.get)

@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.compose.load.failures import BadSyntax
-from sampan.compose.load.yamltree import plain_scalar, read_documents
+from sampan.compose.load.yamltree import parse_plain_scalar, read_documents
 
 
 def read(text):
@@ -35,7 +35,7 @@ def read(text):
     ],
 )
 def test_unquoted_scalars_mean_what_yaml_1_2_says(text, value):
-    found = plain_scalar(text)
+    found = parse_plain_scalar(text)
     assert (found, type(found)) == (value, type(value))
 
 

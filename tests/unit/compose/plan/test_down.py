@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from sampan.compose.model.labels import SERVICE
-from sampan.compose.model.model import Project, Service
-from sampan.compose.plan.down import DownOptions, Present, images_of, plan_down
+from sampan.compose.model.model import ComposeService, Project
+from sampan.compose.plan.down import DownOptions, Present, list_removable_images, plan_down
 from sampan.compose.plan.observe import ObservedContainer
 from sampan.lib.records import replace
 
@@ -13,8 +13,8 @@ def project() -> Project:
     return Project(
         name="p",
         working_dir=Path("/p"),
-        services={"web": Service(name="web")},
-        disabled_services={"debug": Service(name="debug", profiles=("dev",))},
+        services={"web": ComposeService(name="web")},
+        disabled_services={"debug": ComposeService(name="debug", profiles=("dev",))},
     )
 
 
@@ -54,14 +54,17 @@ def test_the_last_services_that_are_named_take_the_network_along() -> None:
 def test_local_images_are_those_that_were_built_whatever_their_name() -> None:
     known = replace(
         project(),
-        services={"web": Service(name="web"), "app": Service(name="app", image="reg:5000/app")},
+        services={
+            "web": ComposeService(name="web"),
+            "app": ComposeService(name="app", image="reg:5000/app"),
+        },
     )
     built = [
         {"RepoTags": ["reg:5000/app:latest"], "Labels": {SERVICE: "app"}},
         {"RepoTags": ["old:1"], "Labels": {SERVICE: "gone"}},
     ]
     own = ["p-web:latest", "reg:5000/app:latest"]
-    assert images_of(known, built, DownOptions(images="local")) == own
-    assert images_of(known, [], DownOptions(images="all")) == own
+    assert list_removable_images(known, built, DownOptions(images="local")) == own
+    assert list_removable_images(known, [], DownOptions(images="all")) == own
     orphans = DownOptions(images="local", remove_orphans=True)
-    assert images_of(known, built, orphans) == ["old:1", *own]
+    assert list_removable_images(known, built, orphans) == ["old:1", *own]

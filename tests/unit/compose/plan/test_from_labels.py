@@ -1,14 +1,14 @@
 """Projects without files."""
 
 from sampan.compose.model.labels import DEPENDENCIES, WORKING_DIR
-from sampan.compose.plan.from_labels import labelled_project
+from sampan.compose.plan.from_labels import read_project_from_labels
 from sampan.compose.plan.observe import ObservedContainer
 
 
 def test_labels_tell_what_services_depend_on() -> None:
     text = "db:service_healthy:true,gone:service_started:false"
     labels = {DEPENDENCIES: text, WORKING_DIR: "/srv"}
-    found = labelled_project(
+    found = read_project_from_labels(
         "p",
         [
             ObservedContainer(id="1", name="p-web-1", service="web", labels=labels),

@@ -2,8 +2,8 @@
 
 import pytest
 
-from sampan.compose.model.attributes import Build, VolumeMount
-from sampan.compose.plan.actions import Action
+from sampan.compose.model.attributes import BuildSection, VolumeMount
+from sampan.compose.plan.actions import PlanAction
 from sampan.compose.plan.images import BadPullPolicy, ImageChoice, plan_images
 from sampan.compose.plan.observe import ObservedImage
 from sampan.lib.records import replace
@@ -13,12 +13,12 @@ from .test_plan import project_of, service_of
 HERE = {"busybox": ObservedImage(id="sha256:1", pulled="2024-01-01T00:00:00Z")}
 NEW_YEAR_S = 1_704_067_200.0
 DAY_S = 86_400
-BUILD = Build(context="/w")
+BUILD = BuildSection(context="/w")
 
 
 def planned(
     images: dict[str, ObservedImage], choice: ImageChoice, **changes: object
-) -> list[Action]:
+) -> list[PlanAction]:
     return plan_images(project_of(service_of("web", **changes)), images, choice)
 
 

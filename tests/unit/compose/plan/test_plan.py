@@ -4,30 +4,30 @@ from pathlib import Path
 
 import pytest
 
-from sampan.compose.apply.references import hash_of, resolved
+from sampan.compose.apply.references import hash_resolved_service, resolve_references
 from sampan.compose.model.attributes import DependsOn, VolumeMount
-from sampan.compose.model.hashes import network_hash
+from sampan.compose.model.hashes import hash_network
 from sampan.compose.model.labels import CONFIG_HASH, NETWORK, PROJECT
-from sampan.compose.model.model import Network, Project, Service, Volume
-from sampan.compose.plan.actions import Kind, Plan, Subject
+from sampan.compose.model.model import ComposeNetwork, ComposeService, ComposeVolume, Project
+from sampan.compose.plan.actions import ActionKind, ProjectPlan, Subject
 from sampan.compose.plan.down import DownOptions, Present, plan_down
 from sampan.compose.plan.observe import (
-    Observed,
     ObservedContainer,
     ObservedImage,
     ObservedNetwork,
+    ObservedProject,
     ObservedVolume,
 )
 from sampan.compose.plan.ordering import DependencyCycle
-from sampan.compose.plan.plan import NameTaken, PlanOptions, Recreate, plan_up
+from sampan.compose.plan.plan import FixedNameScaled, PlanOptions, Recreate, plan_up
 from sampan.compose.plan.resources import ExternalMissing, WrongNetworkLabel
 from sampan.lib.records import replace
 
 IMAGE, OTHER = "sha256:1", "sha256:2"
-DEFAULT = Network(name="p_default")
+DEFAULT = ComposeNetwork(name="p_default")
 
 
-def project_of(*services: Service, **changes: object) -> Project:
+def project_of(*services: ComposeService, **changes: object) -> Project:
     found = Project(
         name="p",
         working_dir=Path("/w"),
@@ -37,29 +37,29 @@ def project_of(*services: Service, **changes: object) -> Project:
     return replace(found, **changes)
 
 
-def service_of(name: str, **changes: object) -> Service:
-    plain = Service(name=name, image="busybox", networks={"default": None})
+def service_of(name: str, **changes: object) -> ComposeService:
+    plain = ComposeService(name=name, image="busybox", networks={"default": None})
     return replace(plain, **changes)
 
 
-def container_of(service: Service, number: int = 1, **changes: object) -> ObservedContainer:
+def container_of(service: ComposeService, number: int = 1, **changes: object) -> ObservedContainer:
     plain = ObservedContainer(
         id=f"{service.name}{number}".ljust(64, "0"),
         name=f"p-{service.name}-{number}",
         service=service.name,
         number=number,
         state="running",
-        config_hash=hash_of(service),
+        config_hash=hash_resolved_service(service),
         image_label=IMAGE,
         networks=frozenset({"net-id"}),
     )
     return replace(plain, **changes)
 
 
-def observed_of(*containers: ObservedContainer, **changes: object) -> Observed:
-    labels = {PROJECT: "p", NETWORK: "default", CONFIG_HASH: network_hash(DEFAULT)}
+def observed_of(*containers: ObservedContainer, **changes: object) -> ObservedProject:
+    labels = {PROJECT: "p", NETWORK: "default", CONFIG_HASH: hash_network(DEFAULT)}
     network = ObservedNetwork(name="p_default", id="net-id", labels=labels)
-    plain = Observed(
+    plain = ObservedProject(
         containers=containers,
         networks={"p_default": network},
         images={"busybox": ObservedImage(id=IMAGE)},
@@ -67,17 +67,17 @@ def observed_of(*containers: ObservedContainer, **changes: object) -> Observed:
     return replace(plain, **changes)
 
 
-def steps(plan: Plan) -> list[tuple[str, str]]:
+def steps(plan: ProjectPlan) -> list[tuple[str, str]]:
     return [(str(action.kind), action.name) for action in plan.actions]
 
 
-def reason(plan: Plan, kind: Kind) -> str:
+def reason(plan: ProjectPlan, kind: ActionKind) -> str:
     return next(action.reason for action in plan.actions if action.kind is kind)
 
 
 def test_everything_is_created_before_anything_starts() -> None:
     web = service_of("web", depends_on={"db": DependsOn(condition="service_started")})
-    plan = plan_up(project_of(web, service_of("db")), Observed(), PlanOptions())
+    plan = plan_up(project_of(web, service_of("db")), ObservedProject(), PlanOptions())
     assert steps(plan) == [
         ("create", "p_default"),
         ("create", "p-db-1"),
@@ -114,7 +114,7 @@ def test_a_stopped_container_is_started_as_it_is() -> None:
     web = service_of("web")
     plan = plan_up(project_of(web), observed_of(container_of(web, state="exited")), PlanOptions())
     assert [kind for kind, _ in steps(plan)] == ["keep", "start"]
-    assert reason(plan, Kind.START) == "it is exited"
+    assert reason(plan, ActionKind.START) == "it is exited"
 
 
 @pytest.mark.parametrize(
@@ -129,27 +129,27 @@ def test_a_difference_recreates(change: dict[str, object], told: str) -> None:
     web = service_of("web")
     plan = plan_up(project_of(web), observed_of(container_of(web, **change)), PlanOptions())
     assert [kind for kind, _ in steps(plan)] == ["recreate", "start"]
-    assert reason(plan, Kind.RECREATE) == told
+    assert reason(plan, ActionKind.RECREATE) == told
 
 
 def test_a_volume_that_is_not_mounted_recreates() -> None:
     mount = VolumeMount(type="volume", source="v", target="/v")
     web = service_of("web", volumes=(mount,))
-    project = project_of(web, volumes={"v": Volume(name="p_v")})
+    project = project_of(web, volumes={"v": ComposeVolume(name="p_v")})
     volumes = {"p_v": ObservedVolume(name="p_v", labels={PROJECT: "p"})}
     plan = plan_up(project, observed_of(container_of(web), volumes=volumes), PlanOptions())
-    assert reason(plan, Kind.RECREATE) == "volume v isn't mounted"
+    assert reason(plan, ActionKind.RECREATE) == "volume v isn't mounted"
 
 
 def test_a_container_is_replaced_when_an_image_that_it_mounts_was_built_anew():
     web = service_of("web", volumes=(VolumeMount(type="image", source="site", target="/x"),))
     images = {"busybox": ObservedImage(id=IMAGE), "site": ObservedImage(id=OTHER)}
 
-    def plan(*mounted: str) -> Plan:
+    def plan(*mounted: str) -> ProjectPlan:
         found = observed_of(container_of(web, volumes=frozenset(mounted)), images=images)
         return plan_up(project_of(web), found, PlanOptions())
 
-    assert reason(plan("sha256:0"), Kind.RECREATE) == "image site, which it mounts, changed"
+    assert reason(plan("sha256:0"), ActionKind.RECREATE) == "image site, which it mounts, changed"
     assert steps(plan(OTHER)) == [("keep", "p-web-1")]
     assert steps(plan("site")) == [
         ("keep", "p-web-1")
@@ -163,7 +163,7 @@ def test_no_recreate_keeps_what_differs_and_force_replaces_what_does_not() -> No
     assert steps(never) == [("keep", "p-web-1")]
     same = observed_of(container_of(web))
     forced = plan_up(project_of(web), same, PlanOptions(recreate=Recreate.FORCE))
-    assert reason(forced, Kind.RECREATE) == "recreation is forced"
+    assert reason(forced, ActionKind.RECREATE) == "recreation is forced"
 
 
 def test_force_spares_dependencies_of_the_services_named() -> None:
@@ -192,16 +192,19 @@ def test_scaling_up_goes_on_after_the_highest_number() -> None:
 
 def test_a_container_name_allows_one_container() -> None:
     web = service_of("web", scale=2, container_name="only")
-    with pytest.raises(NameTaken, match='"web" service is using the custom container name "only"'):
+    with pytest.raises(
+        FixedNameScaled, match='"web" service is using the custom container name "only"'
+    ):
         plan_up(project_of(web), observed_of(), PlanOptions())
 
 
 def test_sharing_a_namespace_with_a_replaced_container_recreates() -> None:
     main = service_of("main")
     side = service_of("side", network_mode="service:main", networks={})
-    known = resolved(side, {"main": [container_of(main).id]})
+    known = resolve_references(side, {"main": [container_of(main).id]})
     found = observed_of(
-        container_of(main, config_hash="old"), container_of(side, config_hash=hash_of(known))
+        container_of(main, config_hash="old"),
+        container_of(side, config_hash=hash_resolved_service(known)),
     )
     plan = plan_up(project_of(main, side), found, PlanOptions(start=False))
     side_action = next(action for action in plan.actions if action.key == "side")
@@ -212,8 +215,10 @@ def test_sharing_a_namespace_with_a_replaced_container_recreates() -> None:
 def test_sharing_a_namespace_with_a_kept_container_keeps() -> None:
     main = service_of("main")
     side = service_of("side", network_mode="service:main", networks={})
-    known = resolved(side, {"main": [container_of(main).id]})
-    found = observed_of(container_of(main), container_of(side, config_hash=hash_of(known)))
+    known = resolve_references(side, {"main": [container_of(main).id]})
+    found = observed_of(
+        container_of(main), container_of(side, config_hash=hash_resolved_service(known))
+    )
     assert plan_up(project_of(main, side), found, PlanOptions()).changes == ()
 
 
@@ -254,8 +259,8 @@ def test_containers_stop_while_their_network_is_replaced() -> None:
     side = service_of("side", network_mode="service:web", networks={})
     known = container_of(web)
     beside = container_of(side, networks=frozenset())
-    shared = resolved(side, {"web": [known.id]})
-    beside = replace(beside, config_hash=hash_of(shared))
+    shared = resolve_references(side, {"web": [known.id]})
+    beside = replace(beside, config_hash=hash_resolved_service(shared))
     project = project_of(web, side, networks={"default": replace(DEFAULT, internal=True)})
     plan = plan_up(project, observed_of(known, beside), PlanOptions())
     assert steps(plan) == [
@@ -272,7 +277,7 @@ def test_containers_stop_while_their_network_is_replaced() -> None:
 def test_a_changed_volume_is_replaced_on_demand_only() -> None:
     mount = VolumeMount(type="volume", source="v", target="/v")
     web = service_of("web", volumes=(mount,))
-    project = project_of(web, volumes={"v": Volume(name="p_v")})
+    project = project_of(web, volumes={"v": ComposeVolume(name="p_v")})
     labels = {PROJECT: "p", CONFIG_HASH: "old"}
     found = observed_of(
         container_of(web, volumes=frozenset({"p_v"})),
@@ -287,19 +292,19 @@ def test_foreign_networks_are_used_with_a_warning_and_wrong_ones_refused() -> No
     web = service_of("web")
     foreign = ObservedNetwork(name="p_default", id="net-id", labels={})
     plan = plan_up(
-        project_of(web), Observed(networks={"p_default": foreign}), PlanOptions(start=False)
+        project_of(web), ObservedProject(networks={"p_default": foreign}), PlanOptions(start=False)
     )
     assert "was not created by compose" in plan.warnings[0]
     wrong = ObservedNetwork(name="p_default", id="x", labels={PROJECT: "p", NETWORK: "other"})
     with pytest.raises(WrongNetworkLabel, match='set to "other"'):
-        plan_up(project_of(web), Observed(networks={"p_default": wrong}), PlanOptions())
+        plan_up(project_of(web), ObservedProject(networks={"p_default": wrong}), PlanOptions())
 
 
 def test_external_networks_must_exist() -> None:
-    network = Network(name="ext", external=True)
+    network = ComposeNetwork(name="ext", external=True)
     project = project_of(service_of("web"), networks={"default": network})
     with pytest.raises(ExternalMissing, match="network ext declared as external, but could not be"):
-        plan_up(project, Observed(), PlanOptions())
+        plan_up(project, ObservedProject(), PlanOptions())
 
 
 def test_a_replacement_broken_off_is_renamed() -> None:
@@ -318,7 +323,7 @@ def test_services_that_wait_for_each_other_are_refused() -> None:
 
 def test_untouched_services_only_get_their_networks() -> None:
     options = PlanOptions(untouched=frozenset({"web"}))
-    plan = plan_up(project_of(service_of("web")), Observed(), options)
+    plan = plan_up(project_of(service_of("web")), ObservedProject(), options)
     assert steps(plan) == [("create", "p_default")]
 
 
@@ -354,7 +359,7 @@ def test_a_name_goes_over_from_one_service_to_another() -> None:
     there = [container_of(s, name=s.container_name) for s in before]
     after = [service_of("a", container_name="new"), service_of("b", container_name="box")]
     plan = plan_up(project_of(*after), observed_of(*there), PlanOptions())
-    a, b = (action for action in plan.actions if action.kind is Kind.RECREATE)
+    a, b = (action for action in plan.actions if action.kind is ActionKind.RECREATE)
     assert a.id in b.after
     assert not a.after & {b.id}
 
@@ -365,16 +370,18 @@ def test_a_broken_off_replacement_gets_the_name_once_the_old_container_is_gone()
     interim = container_of(web, id="e" * 64, name=f"{12 * 'c'}_p-web-1", state="created")
     plan = plan_up(project_of(web), observed_of(old, interim), PlanOptions())
     removal, rename, _, start = plan.actions
-    assert (removal.kind, removal.container) == (Kind.REMOVE, old)
-    assert (rename.kind, rename.container, rename.name) == (Kind.RENAME, interim, "p-web-1")
+    assert (removal.kind, removal.container) == (ActionKind.REMOVE, old)
+    assert (rename.kind, rename.container, rename.name) == (ActionKind.RENAME, interim, "p-web-1")
     assert removal.id in rename.after
-    assert start.kind is Kind.START
+    assert start.kind is ActionKind.START
     assert rename.id in start.after
 
 
 def test_what_a_project_has_is_made_though_no_service_uses_it():
-    project = project_of(networks={"lone": Network(name="p_lone")}, volumes={"v": Volume(name="v")})
-    plan = plan_up(project, Observed(), PlanOptions())
+    project = project_of(
+        networks={"lone": ComposeNetwork(name="p_lone")}, volumes={"v": ComposeVolume(name="v")}
+    )
+    plan = plan_up(project, ObservedProject(), PlanOptions())
     assert [(action.subject, action.name) for action in plan.actions] == [
         (Subject.NETWORK, "p_lone"),
         (Subject.VOLUME, "v"),

@@ -1,7 +1,7 @@
 """`stack config`, whose output `stack deploy` reads."""
 
 from sampan.compose.load.load import LoadOptions, load_project
-from sampan.compose.stack.config import stack_yaml
+from sampan.compose.stack.config import render_stack
 
 TEXT = """
 version: "3.8"
@@ -25,7 +25,7 @@ def test_only_what_is_external_has_a_name_and_shapes_are_those_of_stack_files(tm
         files=[str(file)], project_name="stack", normalise=False, all_resources=True
     )
     project = load_project(options)
-    found = stack_yaml(project, project.version)
+    found = render_stack(project, project.version)
     assert list(found) == ["version", "services", "volumes", "secrets"]
     assert found["version"] == "3.8"
     assert found["volumes"] == {"data": {}, "other": {"name": "other", "external": True}}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.compose.stack.differences import differences, has_same_tasks, replaces_tasks
+from sampan.compose.stack.differences import has_same_tasks, list_differences, must_replace_tasks
 
 
 def service(*, container=None, replicas=1, **members):
@@ -30,7 +30,7 @@ SPELLED_OUT = service(
 def test_another_clients_way_to_say_the_same_is_no_difference():
     secrets = [{"File": {"Name": "/run/secrets/token", "Mode": 292}, "SecretID": "s"}]
     short = service(container={"Secrets": secrets})
-    assert differences(SPELLED_OUT, short) == []
+    assert list_differences(SPELLED_OUT, short) == []
     assert has_same_tasks(SPELLED_OUT, short)
 
 
@@ -47,16 +47,16 @@ def test_another_clients_way_to_say_the_same_is_no_difference():
     ],
 )
 def test_differences_are_named(wanted, words, replaced):
-    assert differences(service(), wanted) == words
-    assert replaces_tasks(service(), wanted) is replaced
+    assert list_differences(service(), wanted) == words
+    assert must_replace_tasks(service(), wanted) is replaced
 
 
 def test_only_names_of_changed_variables_are_shown():
     before, after = (service(container={"Env": ["A=1", f"B={each}"]}) for each in "12")
-    assert differences(before, after) == ["environment B"]
+    assert list_differences(before, after) == ["environment B"]
 
 
 def test_a_service_that_scales_by_itself_has_no_number_of_its_own():
     labels = {"org.sampan.scale.cpu": "70%"}
     held = {"Mode": {"Replicated": {"Replicas": 5}}, "Labels": labels}
-    assert not differences(held, {"Mode": {"Replicated": {"Replicas": 2}}, "Labels": labels})
+    assert not list_differences(held, {"Mode": {"Replicated": {"Replicas": 2}}, "Labels": labels})

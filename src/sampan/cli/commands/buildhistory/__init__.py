@@ -1,1 +1,1 @@
-"""`buildx history`: builds that have been, as the engine keeps them."""
+"""`buildx history`: the engine's records of past builds."""

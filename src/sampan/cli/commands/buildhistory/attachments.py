@@ -1,4 +1,4 @@
-"""What lies with a build's record: logs and attestations, read by digest."""
+"""The attachments of a build's record, logs and attestations, read by digest."""
 
 from __future__ import annotations
 
@@ -20,31 +20,37 @@ SPDX = "https://spdx.dev/Document"
 
 
 def read_blob(context: Context, digest: str) -> bytes:
-    """Raises CallFailed."""
+    """Read a blob from the builder's content store. Raises CallFailed."""
     pieces = ask(context.client, READ, ReadContentRequest(digest), ReadContentResponse)
     return b"".join(piece.data for piece in pieces)
 
 
-def kind_of(blob: BlobDescriptor) -> str:
+def get_attachment_type(blob: BlobDescriptor) -> str:
     return blob.annotations.get(PREDICATE, "") or blob.media_type
 
 
 def list_attachments(record: HistoryRecord) -> list[BlobDescriptor]:
-    return sorted(record.Result.Attestations if record.Result is not None else [], key=kind_of)
+    return sorted(
+        record.Result.Attestations if record.Result is not None else [], key=get_attachment_type
+    )
 
 
 def find_attachment(record: HistoryRecord, kind: str) -> BlobDescriptor:
-    """`kind` is `provenance`, `sbom` or a type. Raises Exit."""
+    """Return the record's attachment of a type, `provenance` or `sbom`. Raises Exit."""
     wanted = {"provenance": PROVENANCE, "sbom": SPDX}.get(kind, kind)
     for blob in list_attachments(record):
-        if kind_of(blob) == wanted or (kind == "provenance" and kind_of(blob).startswith(wanted)):
+        if get_attachment_type(blob) == wanted or (
+            kind == "provenance" and get_attachment_type(blob).startswith(wanted)
+        ):
             return blob
     raise Exit(1, f'ERROR: no matching attachment found for ref "{record.Ref}"')
 
 
 def list_materials(context: Context, record: HistoryRecord) -> list[dict[str, Any]]:
-    """What provenance says that the build was made of."""
-    found = [one for one in list_attachments(record) if kind_of(one).startswith(PROVENANCE)]
+    """Return the sources that the build's provenance lists, with their digests."""
+    found = [
+        one for one in list_attachments(record) if get_attachment_type(one).startswith(PROVENANCE)
+    ]
     if not found:
         return []
     try:

@@ -1,7 +1,7 @@
-"""A build's record as `history inspect` tells it: the members of buildx, in its order.
+"""A build's record as `history inspect` shows it: buildx's members, in its order.
 
-What the frontend was asked for comes as attributes (`target`, `label:NAME`, ...); each finds its
-member here, the others are in `Config.RestRaw`.
+The frontend's options come as attributes (`target`, `label:NAME`, ...). Known ones become members;
+the others are in `Config.RestRaw`.
 """
 
 from __future__ import annotations
@@ -10,8 +10,12 @@ import os
 import time
 
 from sampan.cli.building.places import name_build, recall
-from sampan.cli.commands.buildhistory.attachments import kind_of, list_attachments, list_materials
-from sampan.cli.commands.buildhistory.records import moment, status_of, took_ns
+from sampan.cli.commands.buildhistory.attachments import (
+    get_attachment_type,
+    list_attachments,
+    list_materials,
+)
+from sampan.cli.commands.buildhistory.records import get_status, measure_duration_ns, to_nanoseconds
 from sampan.lib.gotime import NANOS, format_ns
 
 TYPE_CHECKING = False
@@ -55,7 +59,7 @@ _KEEP_GIT = "build-arg:BUILDKIT_CONTEXT_KEEP_GIT_DIR"
 
 
 def describe(context: Context, record: HistoryRecord) -> Document:
-    """Every member, empty ones too; times are texts, `Duration` nanoseconds."""
+    """Return the record with all members, also empty ones; `Duration` is in nanoseconds."""
     attributes = dict(record.FrontendAttrs)
     attributes.pop("frontend.caps", None)
     source, dockerfile = recall(context, record.Ref)
@@ -74,13 +78,13 @@ def describe(context: Context, record: HistoryRecord) -> Document:
         "Platform": [one for one in attributes.pop("platform", "").split(",") if one],
         "KeepGitDir": attributes.pop(_KEEP_GIT, "") in {"1", "true"},
         "NamedContexts": _take_group(attributes, _GROUPS["NamedContexts"]),
-        **_ending(record),
+        **_describe_outcome(record),
         "BuildArgs": _take_group(attributes, _GROUPS["BuildArgs"]),
         "Labels": _take_group(attributes, _GROUPS["Labels"]),
         "Config": config,
         "Materials": list_materials(context, record),
         "Attachments": [
-            {"Digest": one.digest, "Platform": "", "Type": kind_of(one)}
+            {"Digest": one.digest, "Platform": "", "Type": get_attachment_type(one)}
             for one in list_attachments(record)
         ],
     }
@@ -92,13 +96,15 @@ def describe(context: Context, record: HistoryRecord) -> Document:
     return found
 
 
-def _ending(record: HistoryRecord) -> Document:
-    status = status_of(record)
+def _describe_outcome(record: HistoryRecord) -> Document:
+    status = get_status(record)
     error = record.error
     return {
-        "StartedAt": _local(moment(record.CreatedAt)),
-        "CompletedAt": _local(moment(record.CompletedAt)) if record.CompletedAt else None,
-        "Duration": took_ns(record),
+        "StartedAt": _format_local_time(to_nanoseconds(record.CreatedAt)),
+        "CompletedAt": _format_local_time(to_nanoseconds(record.CompletedAt))
+        if record.CompletedAt
+        else None,
+        "Duration": measure_duration_ns(record),
         "Status": _STATUSES.get(status, status),
         "Error": {"Code": error.code, "Message": error.message} if error else None,
         "NumCompletedSteps": record.numCompletedSteps,
@@ -108,6 +114,7 @@ def _ending(record: HistoryRecord) -> Document:
 
 
 def _take_config(attributes: dict[str, str]) -> Document:
+    """Remove the attributes that belong to `Config`, and return that member."""
     found: Document = {}
     for name, key in _CONFIG.items():
         value = attributes.get(key)
@@ -123,20 +130,21 @@ def _take_config(attributes: dict[str, str]) -> Document:
 
 
 def _take_group(attributes: dict[str, str], prefix: str) -> list[dict[str, str]]:
+    """Remove the attributes with a prefix, and return them as Name and Value pairs."""
     names = sorted(key for key in attributes if key.startswith(prefix))
     return [{"Name": key.removeprefix(prefix), "Value": attributes.pop(key)} for key in names]
 
 
 def _shorten(path: str, below: str) -> str:
-    """Relative, if that leads down."""
+    """Return the path relative to `below` if it lies there, else unchanged."""
     if not (path.startswith("/") and below.startswith("/")):
         return path
     found = os.path.relpath(path, below)
     return path if found.startswith("..") else found
 
 
-def _local(moment_ns: int) -> str:
-    """As Go prints the time of this machine's zone."""
+def _format_local_time(moment_ns: int) -> str:
+    """Format a time in this machine's zone, as Go prints RFC 3339."""
     zone = time.localtime(moment_ns // NANOS).tm_gmtoff
     text = format_ns(moment_ns + zone * NANOS).removesuffix("Z")
     sign, minutes = "-" if zone < 0 else "+", abs(zone) // 60
@@ -144,7 +152,7 @@ def _local(moment_ns: int) -> str:
 
 
 def drop_empty(found: Document) -> Document:
-    """As buildx's JSON: what is empty isn't there, but counts and the configuration are."""
+    """Return the document without empty members, except counts, `Ref` and `Config`."""
     kept: Document = {}
     for name, value in found.items():
         if isinstance(value, dict):

@@ -38,7 +38,7 @@ RECORD_TYPE = "application/vnd.buildkit.historyrecord.v0"
 REFERENCE = "vnd.buildkit.history.reference"
 
 
-def export(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_history_export(context: Context, flags: Flags, names: list[str]) -> int:
     check_builder(context, flags)
     if flags.on("all") and names:
         raise Exit(1, "ERROR: cannot specify refs when using --all")
@@ -63,12 +63,13 @@ def export(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 class _Layout:
-    """Blobs by digest."""
+    """An OCI layout that is being put together in memory."""
 
     def __init__(self) -> None:
         self._blobs: dict[str, bytes] = {}
 
     def add(self, kind: str, data: bytes) -> Document:
+        """Store a blob and return its descriptor."""
         digest = sha256_of(data)
         self._blobs[digest] = data
         return {"mediaType": kind, "digest": digest, "size": len(data)}
@@ -77,6 +78,7 @@ class _Layout:
         return self.add(kind, encode_indented(document, "  ").encode())
 
     def pack(self, manifests: list[Document]) -> bytes:
+        """Return the layout as a gzipped tar, with these manifests at the top."""
         top = manifests[0]
         if len(manifests) > 1:
             index = {"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests}
@@ -123,7 +125,7 @@ def _describe(context: Context, record: HistoryRecord) -> Document:
 
 
 def _list_members(message: Message) -> Document:
-    """Those that aren't empty, by the names of the protocol."""
+    """Return a message's non-empty fields, by their names in the protocol."""
     found: Document = {}
     for field in fields(message):  # type: ignore[arg-type]  # each message is one
         value = getattr(message, field.name)
@@ -138,7 +140,7 @@ def _list_members(message: Message) -> Document:
 
 
 EXPORT = Command(
-    export,
+    run_buildx_history_export,
     "[OPTIONS] [REF...]",
     flags=(
         *COMMON,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from sampan.cli.command import PROGRAM, Command, Exit
 from sampan.cli.commands.buildhistory.attachments import find_attachment, read_blob
 from sampan.cli.commands.buildhistory.document import describe, drop_empty
-from sampan.cli.commands.buildhistory.records import find_record, show_duration
+from sampan.cli.commands.buildhistory.records import find_record, format_duration
 from sampan.cli.commands.buildx.common import COMMON, check_builder
 from sampan.cli.flags import Flag
 
@@ -57,7 +57,7 @@ _CONFIG = {
 }
 
 
-def inspect(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_history_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     check_builder(context, flags)
     record = find_record(context, *names)
     found = describe(context, record)
@@ -72,13 +72,13 @@ def inspect(context: Context, flags: Flags, names: list[str]) -> int:
         context.out(render_document(found, format_text, "inspect") + "\n")
     else:
         shown = {**found, "Ref": ""} if names else found
-        context.out("".join(_show(shown)) + _show_failure(context, record))
+        context.out("".join(_format_record(shown)) + _format_failure(context, record))
         context.out(f"Print build logs: {PROGRAM} buildx history logs {record.Ref}\n")
     return 0
 
 
 def _tabulate(rows: Sequence[tuple[str, ...]]) -> str:
-    """Columns that begin at tabulators' stops."""
+    """Format rows as columns that are aligned with tabs."""
     last = len(rows[0]) - 1 if rows else 0
     widths = [(max(len(row[at]) for row in rows) // _TAB + 1) * _TAB for at in range(last)]
     return "".join(
@@ -91,27 +91,29 @@ def _tabulate(rows: Sequence[tuple[str, ...]]) -> str:
     )
 
 
-def _text(value: object) -> str:
+def _format_value(value: object) -> str:
     if isinstance(value, list):
         return ", ".join(map(str, value))
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _pick(found: Document, names: dict[str, str]) -> list[tuple[str, str]]:
-    return [(f"{title}:", _text(found[name])) for name, title in names.items() if found[name]]
+def _pick_rows(found: Document, names: dict[str, str]) -> list[tuple[str, str]]:
+    return [
+        (f"{title}:", _format_value(found[name])) for name, title in names.items() if found[name]
+    ]
 
 
-def _show(found: Document) -> Iterator[str]:
-    yield _tabulate(_pick(found, _FACTS)) + "\n"
-    yield _show_pairs("NAMED CONTEXT", found["NamedContexts"])
-    yield _tabulate(list(_ending(found))) + "\n"
+def _format_record(found: Document) -> Iterator[str]:
+    yield _tabulate(_pick_rows(found, _FACTS)) + "\n"
+    yield _format_pairs("NAMED CONTEXT", found["NamedContexts"])
+    yield _tabulate(list(_list_outcome_rows(found))) + "\n"
     config = found["Config"]
     rest = [(f"{one['Name']}:", one["Value"]) for one in config["RestRaw"]]
-    yield _tabulate(_pick(config, _CONFIG) + rest) + "\n"
-    yield _show_pairs("BUILD ARG", found["BuildArgs"])
-    yield _show_pairs("LABEL", found["Labels"])
+    yield _tabulate(_pick_rows(config, _CONFIG) + rest) + "\n"
+    yield _format_pairs("BUILD ARG", found["BuildArgs"])
+    yield _format_pairs("LABEL", found["Labels"])
     if found["Materials"]:
-        rows = [(one["URI"], _text(one["Digests"])) for one in found["Materials"]]
+        rows = [(one["URI"], _format_value(one["Digests"])) for one in found["Materials"]]
         yield f"Materials:\n{_tabulate([('URI', 'DIGEST'), *rows])}\n"
     if found["Attachments"]:
         heading = ("DIGEST", "PLATFORM", "TYPE")
@@ -119,10 +121,10 @@ def _show(found: Document) -> Iterator[str]:
         yield f"Attachments:\n{_tabulate([heading, *lines])}\n"
 
 
-def _ending(found: Document) -> Iterator[tuple[str, str]]:
+def _list_outcome_rows(found: Document) -> Iterator[tuple[str, str]]:
     yield "Started:", found["StartedAt"][:19].replace("T", " ")
     running = " (running)" if found["Status"] == "running" else ""
-    yield "Duration:", show_duration(found["Duration"]) + running
+    yield "Duration:", format_duration(found["Duration"]) + running
     if found["Status"] == "failed":
         yield "Error:", found["Error"]["Message"]
     elif found["Status"] == "canceled":
@@ -132,13 +134,13 @@ def _ending(found: Document) -> Iterator[tuple[str, str]]:
     yield "Build Steps:", f"{done}/{total} ({cached:.0f}% cached)"
 
 
-def _show_pairs(title: str, pairs: list[dict[str, str]]) -> str:
+def _format_pairs(title: str, pairs: list[dict[str, str]]) -> str:
     rows = [(one["Name"], one["Value"]) for one in pairs]
     return _tabulate([(title, "VALUE"), *rows]) + "\n" if rows else ""
 
 
-def _show_failure(context: Context, record: HistoryRecord) -> str:
-    """The failed step's last lines, and the Dockerfile around it."""
+def _format_failure(context: Context, record: HistoryRecord) -> str:
+    """Return the failed step's last lines and the Dockerfile around it, or ""."""
     if record.externalError is None:
         return ""
     from sampan.cli.building.endings import failure
@@ -155,7 +157,9 @@ def _show_failure(context: Context, record: HistoryRecord) -> str:
     return failure(trace, status) + "\n"
 
 
-def show_attachment(context: Context, flags: Flags, arguments: list[str]) -> int:
+def run_buildx_history_inspect_attachment(
+    context: Context, flags: Flags, arguments: list[str]
+) -> int:
     check_builder(context, flags)
     kind = flags.text("type")
     if len(arguments) < 2 and not kind:
@@ -167,7 +171,7 @@ def show_attachment(context: Context, flags: Flags, arguments: list[str]) -> int
 
 
 INSPECT = Command(
-    inspect,
+    run_buildx_history_inspect,
     "[OPTIONS] [REF]",
     flags=(
         *COMMON,
@@ -176,7 +180,7 @@ INSPECT = Command(
     most=1,
 )
 ATTACHMENT = Command(
-    show_attachment,
+    run_buildx_history_inspect_attachment,
     "[OPTIONS] [REF [DIGEST]]",
     flags=(*COMMON, Flag("type", "", "string", "Type of attachment: provenance, sbom or its URL")),
     most=2,

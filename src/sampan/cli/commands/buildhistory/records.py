@@ -1,7 +1,7 @@
-"""Records of builds that have been: asked for by reference or by age, and filtered.
+"""Records of past builds: found by reference or by age, and filtered.
 
-    ""          all of them, the youngest first
-    REF         the one, also as <builder>/<node>/REF
+    ""          all records, the newest first
+    REF         one record, also as <builder>/<node>/REF
     ^1          the last but one
 
 Filters are buildx's: `ref`, `repository` and `status` by `=` and `!=`; `startedAt`, `completedAt`
@@ -37,7 +37,7 @@ _ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator
 def list_records(
     context: Context, reference: str = "", *, ended: bool = False
 ) -> list[HistoryRecord]:
-    """Raises Exit when there is none."""
+    """Return the records that `reference` names, newest first. Raises Exit for a wrong offset."""
     reference = reference.rpartition("/")[2]
     offset = _read_offset(reference) if reference.startswith("^") else None
     request = HistoryRequest(Ref="" if offset is not None else reference, EarlyExit=True)
@@ -48,7 +48,7 @@ def list_records(
         for event in events
         if event.record is not None and least <= event.type < HistoryEventType.DELETED
     ]
-    found.sort(key=lambda record: moment(record.CreatedAt), reverse=True)
+    found.sort(key=lambda record: to_nanoseconds(record.CreatedAt), reverse=True)
     if offset is not None:
         found = found[offset : offset + 1]
         if not found:
@@ -57,7 +57,7 @@ def list_records(
 
 
 def find_record(context: Context, reference: str = "") -> HistoryRecord:
-    """The youngest one without a reference. Raises Exit."""
+    """Return the record of a reference, or the newest one. Raises Exit."""
     found = list_records(context, reference)
     if not found:
         wanted = f'no record found for ref "{reference}"' if reference else "no records found"
@@ -71,22 +71,21 @@ def _read_offset(reference: str) -> int:
     return int(reference[1:])
 
 
-def moment(stamp: Timestamp | None) -> int:
-    """In nanoseconds; 0 for none."""
+def to_nanoseconds(stamp: Timestamp | None) -> int:
     return 0 if stamp is None else stamp.seconds * NANOS + stamp.nanos
 
 
-def took_ns(record: HistoryRecord) -> int:
-    return (moment(record.CompletedAt) or now_ns()) - moment(record.CreatedAt)
+def measure_duration_ns(record: HistoryRecord) -> int:
+    return (to_nanoseconds(record.CompletedAt) or now_ns()) - to_nanoseconds(record.CreatedAt)
 
 
-def show_duration(length_ns: int) -> str:
+def format_duration(length_ns: int) -> str:
     seconds = length_ns / NANOS
     return f"{seconds:.1f}s" if seconds < 60 else f"{int(seconds) // 60}m {int(seconds) % 60:2}s"
 
 
-def status_of(record: HistoryRecord) -> str:
-    """running, completed, error or canceled."""
+def get_status(record: HistoryRecord) -> str:
+    """Return running, completed, error or canceled."""
     if record.CompletedAt is None:
         return "running"
     if record.error is None:
@@ -94,21 +93,21 @@ def status_of(record: HistoryRecord) -> str:
     return "canceled" if record.error.code == Code.CANCELLED else "error"
 
 
-def repository_of(record: HistoryRecord) -> str:
+def get_repository(record: HistoryRecord) -> str:
     source = record.FrontendAttrs.get("context", "")
     return record.FrontendAttrs.get("vcs:source") or (source if ".git" in source else "")
 
 
 def read_filter(text: str) -> Test:
-    """Raises Exit."""
+    """Parse a `--filter` into a predicate on records. Raises Exit."""
     match = _FILTER.fullmatch(text)
     if match is None:
         raise Exit(1, f'ERROR: invalid filter "{text}"')
     key, sign, value = match.groups()
     texts: dict[str, Callable[[HistoryRecord], str]] = {
         "ref": lambda record: record.Ref,
-        "repository": repository_of,
-        "status": status_of,
+        "repository": get_repository,
+        "status": get_status,
     }
     if key in texts:
         if sign not in {"=", "!="}:
@@ -138,13 +137,15 @@ def _compare_time(key: str, value: str, compare: Callable[[int, int], bool]) -> 
         if length_ns is None:
             raise Exit(1, f"ERROR: invalid duration {value}")
         wanted_ns = length_ns
-        return lambda record: record.CompletedAt is not None and compare(took_ns(record), wanted_ns)
+        return lambda record: (
+            record.CompletedAt is not None and compare(measure_duration_ns(record), wanted_ns)
+        )
     try:
         limit_ns = parse_ns(value) if length_ns is None else now_ns() - length_ns
     except ValueError as error:
         raise Exit(1, f"ERROR: invalid time {value}") from error
     if key == "startedAt":
-        return lambda record: compare(moment(record.CreatedAt), limit_ns)
+        return lambda record: compare(to_nanoseconds(record.CreatedAt), limit_ns)
     return lambda record: (
-        record.CompletedAt is not None and compare(moment(record.CompletedAt), limit_ns)
+        record.CompletedAt is not None and compare(to_nanoseconds(record.CompletedAt), limit_ns)
     )

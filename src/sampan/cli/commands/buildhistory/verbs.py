@@ -8,17 +8,17 @@ from sampan.cli.building.places import forget, name_build, recall
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildhistory.records import (
     find_record,
+    format_duration,
+    get_repository,
+    get_status,
     list_records,
-    moment,
+    measure_duration_ns,
     read_filter,
-    repository_of,
-    show_duration,
-    status_of,
-    took_ns,
+    to_nanoseconds,
 )
 from sampan.cli.commands.buildx.common import COMMON, check_builder
 from sampan.cli.flags import Flag
-from sampan.cli.human import age
+from sampan.cli.human import format_age
 from sampan.cli.output import Listing
 from sampan.lib.gotime import NANOS, format_ns
 from sampan.lib.jsontext import encode
@@ -35,18 +35,18 @@ _NAME_WIDTH = 36
 _STATUSES = {"running": "Running", "completed": "Completed"}
 
 
-def list_builds(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_buildx_history_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
     check_builder(context, flags)
     tests = [read_filter(text) for text in flags.items("filter")]
     if flags.on("local"):
         source = _find_repository()
-        tests.append(lambda record: repository_of(record) == source)
+        tests.append(lambda record: get_repository(record) == source)
     found = [one for one in list_records(context) if all(test(one) for test in tests)]
     found.sort(key=lambda record: record.CompletedAt is not None)
     format_text = flags.text("format")
     if format_text == "json":
         context.out(
-            "".join(f"{encode(_document(context, one), sort_keys=True)}\n" for one in found)
+            "".join(f"{encode(_describe_record(context, one), sort_keys=True)}\n" for one in found)
         )
         return 0
     is_table = format_text in {"", "table"} or format_text.startswith("table ")
@@ -55,23 +55,26 @@ def list_builds(context: Context, flags: Flags, _arguments: list[str]) -> int:
     return 0
 
 
-def _name(context: Context, record: HistoryRecord) -> str:
+def _name_record(context: Context, record: HistoryRecord) -> str:
     return name_build(record.FrontendAttrs, *recall(context, record.Ref))
 
 
 def _make_listing(context: Context, *, whole: bool) -> Listing:
     def name(record: HistoryRecord) -> str:
-        found = _name(context, record)
+        found = _name_record(context, record)
         return found if whole or len(found) <= _NAME_WIDTH else f"..{found[2 - _NAME_WIDTH :]}"
 
     def duration(record: HistoryRecord) -> str:
-        return show_duration(took_ns(record)) + ("" if record.CompletedAt else "+")
+        return format_duration(measure_duration_ns(record)) + ("" if record.CompletedAt else "+")
 
     columns: dict[str, Any] = {
         "Ref": ("BUILD ID", lambda record: record.Ref),
         "Name": ("NAME", name),
-        "Status": ("STATUS", lambda record: _STATUSES.get(status_of(record), "Error")),
-        "CreatedAt": ("CREATED AT", lambda record: age(moment(record.CreatedAt) // NANOS)),
+        "Status": ("STATUS", lambda record: _STATUSES.get(get_status(record), "Error")),
+        "CreatedAt": (
+            "CREATED AT",
+            lambda record: format_age(to_nanoseconds(record.CreatedAt) // NANOS),
+        ),
         "Duration": ("DURATION", duration),
         "FullRef": ("", lambda record: f"default/default/{record.Ref}"),
         "Link": ("", lambda _: ""),  # leads to Docker Desktop
@@ -79,23 +82,23 @@ def _make_listing(context: Context, *, whole: bool) -> Listing:
     return Listing("*history.lsContext", columns, tuple(columns)[:5])
 
 
-def _document(context: Context, record: HistoryRecord) -> dict[str, object]:
+def _describe_record(context: Context, record: HistoryRecord) -> dict[str, object]:
     found: dict[str, object] = {
         "ref": f"default/default/{record.Ref}",
-        "name": _name(context, record),
-        "status": _STATUSES.get(status_of(record), "Error"),
-        "created_at": format_ns(moment(record.CreatedAt)),
+        "name": _name_record(context, record),
+        "status": _STATUSES.get(get_status(record), "Error"),
+        "created_at": format_ns(to_nanoseconds(record.CreatedAt)),
         "total_steps": record.numTotalSteps,
         "completed_steps": record.numCompletedSteps,
         "cached_steps": record.numCachedSteps,
     }
     if record.CompletedAt is not None:
-        found["completed_at"] = format_ns(moment(record.CompletedAt))
+        found["completed_at"] = format_ns(to_nanoseconds(record.CompletedAt))
     return found
 
 
 def _find_repository() -> str:
-    """Where the repository around us came from, as buildx tells the engine."""
+    """Return the remote URL of the current git repository, without credentials."""
     import subprocess
 
     from sampan.lib.urlsecrets import hide_credentials
@@ -110,7 +113,7 @@ def _find_repository() -> str:
     raise Exit(1, "ERROR: no git repository with a remote around here for --local")
 
 
-def remove(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_history_rm(context: Context, flags: Flags, names: list[str]) -> int:
     from sampan.client.buildkit.asking import CONTROL, ask
     from sampan.rpc.calls import CallFailed
     from sampan.wire.buildkit.common import Empty
@@ -133,7 +136,7 @@ def remove(context: Context, flags: Flags, names: list[str]) -> int:
     return status
 
 
-def show_log(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_history_logs(context: Context, flags: Flags, names: list[str]) -> int:
     from sampan.cli.building.run import make_display, mode_of
     from sampan.cli.building.trace import Trace
     from sampan.client.buildkit.asking import CONTROL, ask_for_each
@@ -155,7 +158,7 @@ def show_log(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 LS = Command(
-    list_builds,
+    run_buildx_history_ls,
     "[OPTIONS]",
     flags=(
         *COMMON,
@@ -166,13 +169,13 @@ LS = Command(
     ),
 )
 RM = Command(
-    remove,
+    run_buildx_history_rm,
     "[OPTIONS] [REF...]",
     flags=(*COMMON, Flag("all", "", "bool", "Remove all build records")),
     most=None,
 )
 LOGS = Command(
-    show_log,
+    run_buildx_history_logs,
     "[OPTIONS] [REF]",
     flags=(
         *COMMON,

@@ -1,1 +1,1 @@
-"""`buildx`: what the plugin of that name does, on the engine's own builder."""
+"""`buildx`: the verbs of Docker's plugin, carried out by the engine's own builder."""

@@ -15,7 +15,14 @@ from sampan.cli.bake.attributes import Overrides
 from sampan.cli.bake.bakefile import BakeFile
 from sampan.cli.bake.compose_files import read_services
 from sampan.cli.bake.entitlements import list_missing, list_privileges, read_grants
-from sampan.cli.bake.targets import HERE, TARGET, list_words, order, place, tidy
+from sampan.cli.bake.targets import (
+    HERE,
+    TARGET,
+    list_words,
+    normalise_context,
+    order_targets,
+    prepare_for_print,
+)
 from sampan.cli.building.sources import REMOTE
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON, check_builder
@@ -42,7 +49,7 @@ PASSED = ("call", "provenance", "sbom")  # to the builds, as they are
 
 
 def _read_files(context: Context, flags: Flags) -> BakeFile:
-    """Raises Exit or InvalidArgument."""
+    """Read the files named by -f, or the usual ones. Raises Exit or InvalidArgument."""
     environment = dict(context.environment)
     for item in flags.items("var"):
         name, _, value = item.partition("=")
@@ -71,7 +78,7 @@ def _read_files(context: Context, flags: Flags) -> BakeFile:
 
 
 def _read_overrides(context: Context, flags: Flags, file: BakeFile) -> Overrides:
-    """What --set says, and flags that stand for it."""
+    """Return the changes of `--set` and of the flags that are short for it."""
     found = Overrides(context.environment)
     words = flags.items("set") + [f"*.{name}=true" for name in ("push", "load") if flags.on(name)]
     for name in ("no-cache", "pull"):
@@ -82,8 +89,8 @@ def _read_overrides(context: Context, flags: Flags, file: BakeFile) -> Overrides
     return found
 
 
-def _match(asked: list[str], known: list[str]) -> list[str]:
-    """The names, with those that fit in the place of patterns such as `web-*`."""
+def _expand_patterns(asked: list[str], known: list[str]) -> list[str]:
+    """Return the names, with patterns such as `web-*` replaced by the names they match."""
     return [
         name
         for word in asked
@@ -91,16 +98,16 @@ def _match(asked: list[str], known: list[str]) -> list[str]:
     ]
 
 
-def _print(
+def _format_definition(
     asked: list[str], groups: dict[str, list[str]], chosen: list[str], targets: Mapping[str, Any]
 ) -> str:
-    """The groups and targets as a bake file; the default group is what was asked for."""
+    """Return the groups and targets as a JSON bake file; `asked` is its default group."""
     default = {*groups.get("default", []), *asked} - {"default"}
     shown = {name: {"targets": members} for name, members in groups.items()}
     shown["default"] = {"targets": sorted(default) or ["default"]}
     found = {
-        name: tidy(targets[name], is_chosen=name in chosen)
-        for name in sorted(order(chosen, targets))
+        name: prepare_for_print(targets[name], is_chosen=name in chosen)
+        for name in sorted(order_targets(chosen, targets))
     }
     return encode_indented({"group": shown, "target": found}, "  ") + "\n"
 
@@ -129,7 +136,7 @@ def _check_privileges(
             raise Exit(1, f"ERROR: {text}")
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_bake(context: Context, flags: Flags, names: list[str]) -> int:
     if names and names[0].startswith(REMOTE):
         raise Unsupported("bake of a remote definition is not supported: clone it first")
     file = _read_files(context, flags)
@@ -140,13 +147,13 @@ def run(context: Context, flags: Flags, names: list[str]) -> int:
         return 0
     for text in sorted(file.warnings):
         context.err(f"WARN: {text}\n")
-    names = _match(names or ["default"], [*file.groups, *targets])
+    names = _expand_patterns(names or ["default"], [*file.groups, *targets])
     chosen, groups = file.list_chosen(names, targets)
     if flags.on("print"):
-        context.out(_print(names, groups, chosen, targets))
+        context.out(_format_definition(names, groups, chosen, targets))
         return 0
     check_builder(context, flags)
-    built = {name: targets[name] for name in order(chosen, targets)}
+    built = {name: targets[name] for name in order_targets(chosen, targets)}
     _check_privileges(context, flags, built, overrides)
     images: dict[str, str] = {}
     told: dict[str, object] = {}
@@ -168,8 +175,10 @@ def _build(
     *,
     told: dict[str, object] | None,
 ) -> str:
-    """The image's id; `told` gets the result. Without it only others ask for the target, so that
-    its own outputs don't count."""
+    """Build one target, put its metadata into `told`, and return the image's id.
+
+    `told` is None for a target that only serves others as a context; its outputs are left out.
+    """
     from sampan.cli.commands.images.build import BUILD
 
     target = dict(targets[name])
@@ -178,7 +187,7 @@ def _build(
     contexts = {
         key: f"docker-image://{images[source.removeprefix(TARGET)]}"
         if source.startswith(TARGET)
-        else place(source)
+        else normalise_context(source)
         for key, source in (target.get("contexts") or {}).items()
     }
     words = list_words(target, contexts)
@@ -186,7 +195,7 @@ def _build(
         words += ["--check"] if flags.on("check") else []
         words += [f"--{flag}={flags.text(flag)}" for flag in PASSED if flags.text(flag)]
     words += ["--progress", flags.text("progress")] if flags.text("progress") else []
-    source = place(target.get("context", ""))
+    source = normalise_context(target.get("context", ""))
     context.err(f"[{name}] building {source}\n")
     with tempfile.TemporaryDirectory(prefix="sampan-bake") as scratch:
         words += ["--file", _find_dockerfile(target, source, scratch)]
@@ -201,6 +210,7 @@ def _build(
 
 
 def _find_dockerfile(target: Mapping[str, Any], source: str, scratch: str) -> str:
+    """Return the path of the target's Dockerfile; write an inline one into `scratch`."""
     if inline := target.get("dockerfile-inline"):
         path = Path(scratch, "Dockerfile")
         path.write_text(str(inline))
@@ -212,7 +222,7 @@ def _find_dockerfile(target: Mapping[str, Any], source: str, scratch: str) -> st
 
 
 BAKE = Command(
-    run,
+    run_buildx_bake,
     "[OPTIONS] [TARGET...]",
     flags=(
         Flag("allow", "", "list", "Grant fs.read=DIR, fs.write=DIR, ssh, network.host, ..."),

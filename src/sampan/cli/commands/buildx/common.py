@@ -1,4 +1,4 @@
-"""What all verbs of `buildx` take, also before their name: `buildx --builder x build .`"""
+"""Flags of all `buildx` verbs, which may also come first: `buildx --builder x build .`"""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ COMMON = (BUILDER, DEBUG)
 
 
 def check_builder(context: Context, flags: Flags) -> None:
-    """A name that isn't there may be that of another machine. Raises NotFound."""
+    """Raise NotFound if the chosen builder is unknown: it may mean another machine."""
     if name := flags.text("builder") or context.environment.get("BUILDX_BUILDER", ""):
         from sampan.cli.commands.buildx.instances import Builders
 
         Builders(context).check(name)
 
 
-def put_behind(words: Sequence[str]) -> tuple[list[str], list[str]]:
-    """The words without the flags that stand before a verb, and those flags. Raises FlagError."""
+def split_leading_flags(words: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return the words from the verb on, and the flags before the verb. Raises FlagError."""
     _, rest = parse(COMMON, words, interspersed=False)
     return rest, list(words[: len(words) - len(rest)])

@@ -29,7 +29,7 @@ _NAME = re.compile(r"[a-zA-Z][\w.-]*")
 
 
 class Builders:
-    """Those of one user."""
+    """The builder names of one user."""
 
     def __init__(self, context: Context) -> None:
         folder = context.environment.get("BUILDX_CONFIG") or f"{context.directory}/buildx"
@@ -42,7 +42,7 @@ class Builders:
         return found if found in self.list_all() else DEFAULT
 
     def list_all(self) -> dict[str, str]:
-        """Name -> driver that was asked for."""
+        """Return the requested driver of each builder, by name."""
         found = {DEFAULT: DEFAULT_DRIVER}
         instances = self._folder / "instances"
         for name in sorted(os.listdir(instances) if instances.is_dir() else ()):
@@ -50,7 +50,7 @@ class Builders:
         return found
 
     def check(self, name: str) -> None:
-        """Raises NotFound for one that isn't there; "" is the current one."""
+        """Raise NotFound unless the builder exists; "" means the current one."""
         if name and name not in self.list_all():
             raise NotFound(f'ERROR: no builder "{name}" found')
 
@@ -78,7 +78,7 @@ class Builders:
 
 
 def _read(path: Path) -> dict[str, Any]:
-    """Nothing for a file that isn't there or can't be read."""
+    """Return a JSON file's object, or {} if it is missing or unreadable."""
     try:
         found = decode(path.read_bytes())
     except (OSError, NotJson):

@@ -34,7 +34,7 @@ JSON = frozenset({"json", "{{json.}}"})
 
 
 def _describe(context: Context, builders: Builders, name: str, driver: str) -> Builder:
-    """Behind every name there is the engine."""
+    """Return a builder as buildx describes it; its only node is the engine."""
     engine = context.client.get("/version")
     node = {
         "Endpoint": context.engine_name,
@@ -53,8 +53,8 @@ def _describe(context: Context, builders: Builders, name: str, driver: str) -> B
     }
 
 
-def _rows(builder: Builder, *, marked: bool) -> list[Row]:
-    """Its line and its node's; `marked` for a table, which shows what belongs together."""
+def _make_rows(builder: Builder, *, marked: bool) -> list[Row]:
+    """Return the rows of a builder and its node; `marked` adds the table's star and indent."""
     node = builder["Nodes"][0]
     current, below = ("*" if builder["Current"] else "", " \\_ ") if marked else ("", "")
     own = {"Name": builder["Name"] + current, "DriverEndpoint": builder["Driver"]}
@@ -68,7 +68,7 @@ def _rows(builder: Builder, *, marked: bool) -> list[Row]:
     return [dict.fromkeys(HEADINGS, "") | own, dict.fromkeys(HEADINGS, "") | its]
 
 
-def list_builders(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_buildx_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
     builders = Builders(context)
     drivers = builders.list_all()
     names = [*(name for name in drivers if name != DEFAULT), DEFAULT]
@@ -78,7 +78,7 @@ def list_builders(context: Context, flags: Flags, _arguments: list[str]) -> int:
         context.out("".join(encode(builder) + "\n" for builder in found))
         return 0
     marked = format_text in {"", "table"} or format_text.startswith("table ")
-    rows = [row for builder in found for row in _rows(builder, marked=marked)]
+    rows = [row for builder in found for row in _make_rows(builder, marked=marked)]
     columns: dict[str, Any] = {
         name: (heading, lambda row, name=name: row[name]) for name, heading in HEADINGS.items()
     }
@@ -86,7 +86,7 @@ def list_builders(context: Context, flags: Flags, _arguments: list[str]) -> int:
     return 0
 
 
-def inspect(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     builders = Builders(context)
     name = names[0] if names else flags.text("builder") or builders.current
     builders.check(name)
@@ -107,7 +107,7 @@ def inspect(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 LS = Command(
-    list_builders,
+    run_buildx_ls,
     "[OPTIONS]",
     flags=(
         *(*COMMON, TIMEOUT),
@@ -116,7 +116,7 @@ LS = Command(
     ),
 )
 INSPECT = Command(
-    inspect,
+    run_buildx_inspect,
     "[OPTIONS] [NAME]",
     flags=(
         *(*COMMON, TIMEOUT),

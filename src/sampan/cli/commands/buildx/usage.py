@@ -1,11 +1,11 @@
-"""`buildx du`: what the build cache holds, as a table or (`--verbose`) a block for each record."""
+"""`buildx du`: the records of the build cache, as a table or (`--verbose`) one block each."""
 
 from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.commands.buildx.common import COMMON, TIMEOUT, check_builder
 from sampan.cli.flags import Flag
-from sampan.cli.human import age
+from sampan.cli.human import format_age
 from sampan.cli.output import Listing
 from sampan.lib.gotime import NANOS, format_ns, parse_ns
 from sampan.lib.units import human_size
@@ -22,28 +22,28 @@ if TYPE_CHECKING:
 _PARTIAL = frozenset({"id"})  # may be given shortened
 
 
-def usage(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_buildx_du(context: Context, flags: Flags, _arguments: list[str]) -> int:
     check_builder(context, flags)
-    items = _filtered(context, flags) if flags.items("filter") else _all(context)
+    items = _list_filtered(context, flags) if flags.items("filter") else _list_records(context)
     if flags.on("verbose"):
         context.out("".join(_describe(item) for item in items))
     else:
-        columns = _columns()
+        columns = _make_columns()
         listing = Listing("*commands.duContext", columns, tuple(columns)[:4])
         context.out(listing.text(items, flags.text("format")))
     if flags.on("verbose") or not flags.text("format"):
-        context.out(_sums(items))
+        context.out(_format_totals(items))
     return 0
 
 
-def _all(context: Context) -> list[Item]:
+def _list_records(context: Context) -> list[Item]:
     found = context.client.get("/system/df", [("type", "build-cache")])
     items: list[Item] = found.get("BuildCache") or []
     return items
 
 
-def _filtered(context: Context, flags: Flags) -> list[Item]:
-    """By the engine, which knows what the filters mean."""
+def _list_filtered(context: Context, flags: Flags) -> list[Item]:
+    """Return the cache records that match `--filter`, which the engine evaluates."""
     from sampan.client.buildkit.asking import CONTROL, ask
     from sampan.wire.buildkit.control import DiskUsageRequest, DiskUsageResponse
 
@@ -61,8 +61,8 @@ def _filtered(context: Context, flags: Flags) -> list[Item]:
             "InUse": one.InUse,
             "Shared": one.Shared,
             "Size": one.Size,
-            "CreatedAt": _moment(one.CreatedAt),
-            "LastUsedAt": _moment(one.LastUsedAt),
+            "CreatedAt": _format_time(one.CreatedAt),
+            "LastUsedAt": _format_time(one.LastUsedAt),
             "UsageCount": one.UsageCount,
         }
         for answer in answers
@@ -70,16 +70,16 @@ def _filtered(context: Context, flags: Flags) -> list[Item]:
     ]
 
 
-def _moment(stamp: Any) -> str:
+def _format_time(stamp: Any) -> str:
     return format_ns(stamp.seconds * NANOS + stamp.nanos) if stamp is not None else ""
 
 
-def _last_used(item: Item) -> str:
+def _format_last_used(item: Item) -> str:
     moment = item.get("LastUsedAt")
-    return age(parse_ns(moment) // NANOS) if moment else ""
+    return format_age(parse_ns(moment) // NANOS) if moment else ""
 
 
-def _columns() -> dict[str, Any]:
+def _make_columns() -> dict[str, Any]:
     return {
         "ID": ("ID", lambda item: item["ID"]),
         "Reclaimable": ("RECLAIMABLE", lambda item: str(not item.get("InUse")).lower()),
@@ -87,7 +87,7 @@ def _columns() -> dict[str, Any]:
             "SIZE",
             lambda item: human_size(item["Size"]) + ("*" if item.get("Shared") else ""),
         ),
-        "LastUsedSince": ("LAST ACCESSED", _last_used),
+        "LastUsedSince": ("LAST ACCESSED", _format_last_used),
         "Type": ("TYPE", lambda item: item["Type"]),
         "Description": ("DESCRIPTION", lambda item: item.get("Description", "")),
         "Shared": ("SHARED", lambda item: str(bool(item.get("Shared"))).lower()),
@@ -105,14 +105,14 @@ def _describe(item: Item) -> str:
         "Size": human_size(item["Size"]),
         "Description": item.get("Description", ""),
         "Usage count": item.get("UsageCount", 0),
-        "Last used": _last_used(item),
+        "Last used": _format_last_used(item),
         "Type": item["Type"],
     }
     lines = "".join(f"{name + ':':<14}{value}\n" for name, value in facts.items() if value != "")
     return f"{'ID:':<14}{item['ID']}\n" + (f"Parents:\n{parents}" if parents else "") + lines + "\n"
 
 
-def _sums(items: list[Item]) -> str:
+def _format_totals(items: list[Item]) -> str:
     shared = sum(item["Size"] for item in items if item.get("Shared"))
     free = sum(item["Size"] for item in items if not item.get("InUse"))
     total = sum(item["Size"] for item in items)
@@ -122,7 +122,7 @@ def _sums(items: list[Item]) -> str:
 
 
 DU = Command(
-    usage,
+    run_buildx_du,
     "[OPTIONS]",
     flags=(
         *(*COMMON, TIMEOUT),

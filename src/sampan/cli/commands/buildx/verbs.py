@@ -19,14 +19,14 @@ NO_EFFECT = ("buildkitd-config", "buildkitd-flags", "driver-opt", "node", "platf
 ONE_NODE = ("append", "leave")
 
 
-def version(context: Context, _flags: Flags, _arguments: list[str]) -> int:
+def run_buildx_version(context: Context, _flags: Flags, _arguments: list[str]) -> int:
     from sampan.cli.main import VERSION as OWN
 
     context.say(f"github.com/docker/buildx {BUILDX_VERSION} sampan-{OWN}")
     return 0
 
 
-def create(context: Context, flags: Flags, arguments: list[str]) -> int:
+def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> int:
     driver = flags.text("driver") or "docker-container"
     if driver not in DRIVERS:
         raise Exit(1, f"ERROR: driver {driver} is not supported: builds run in the engine itself")
@@ -56,12 +56,12 @@ def _make_name() -> str:
     return f"builder-{os.urandom(4).hex()}"
 
 
-def use(context: Context, _flags: Flags, names: list[str]) -> int:
+def run_buildx_use(context: Context, _flags: Flags, names: list[str]) -> int:
     Builders(context).use(names[0], context.find_endpoint().address)
     return 0
 
 
-def remove(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_rm(context: Context, flags: Flags, names: list[str]) -> int:
     builders = Builders(context)
     if flags.on("all-inactive"):
         return 0  # none ever is
@@ -78,9 +78,9 @@ def _remove(builders: Builders, name: str, flags: Flags) -> str:
     return f"{name} removed"
 
 
-VERSION = Command(version, "", flags=COMMON)
+VERSION = Command(run_buildx_version, "", flags=COMMON)
 CREATE = Command(
-    create,
+    run_buildx_create,
     "[OPTIONS] [CONTEXT|ENDPOINT]",
     flags=(
         *(*COMMON, TIMEOUT),
@@ -99,7 +99,7 @@ CREATE = Command(
     most=1,
 )
 USE = Command(
-    use,
+    run_buildx_use,
     "[OPTIONS] NAME",
     flags=(
         *COMMON,
@@ -110,7 +110,7 @@ USE = Command(
     most=1,
 )
 RM = Command(
-    remove,
+    run_buildx_rm,
     "[OPTIONS] [NAME...]",
     flags=(
         *(*COMMON, TIMEOUT),

@@ -1,1 +1,1 @@
-"""The `compose` verbs: thin faces of the compose package."""
+"""The `compose` verbs, which call the compose package."""

@@ -1,15 +1,15 @@
-"""`commit` and `export`: an image, or a tar, from a service's container."""
+"""`commit`, `export` and `cp`: an image, a tar archive or files from a service's container."""
 
 from __future__ import annotations
 
 from sampan.cli.archive import save_body
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.selection import containers_of
+from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.commands.containers.cp import CP as CONTAINER_CP
 from sampan.cli.commands.containers.cp_paths import split_spec
 from sampan.cli.flags import Flag
-from sampan.compose.apply.progress import Reporter
+from sampan.compose.apply.progress import StepReporter
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -18,9 +18,9 @@ if TYPE_CHECKING:
     from sampan.compose.plan.observe import ObservedContainer
 
 
-def _container(context: ComposeContext, service: str, index: int) -> ObservedContainer:
-    """Running or not."""
-    found = containers_of(context, [service])
+def _find_container(context: ComposeContext, service: str, index: int) -> ObservedContainer:
+    """Return the service's container `index` (0: the first), running or not. Raises Exit."""
+    found = list_service_containers(context, [service])
     for container in found:
         if container.number == index or not index:
             return container
@@ -28,10 +28,10 @@ def _container(context: ComposeContext, service: str, index: int) -> ObservedCon
     raise Exit(1, f'service "{service}" has no container{number}')
 
 
-def commit(context: ComposeContext, flags: Flags, words: list[str]) -> int:
-    from sampan.cli.references import split
+def run_compose_commit(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+    from sampan.cli.references import split_reference
 
-    container = _container(context, words[0], flags.number("index"))
+    container = _find_container(context, words[0], flags.number("index"))
     query = [
         ("author", flags.text("author")),
         ("comment", flags.text("message")),
@@ -41,20 +41,20 @@ def commit(context: ComposeContext, flags: Flags, words: list[str]) -> int:
     if not flags.on("pause"):
         query.append(("pause", "0"))
     if len(words) > 1:
-        name, label = split(words[1])
+        name, label = split_reference(words[1])
         query += [("repo", name), ("tag", label or "latest")]
     with context.display("Committing") as display:
-        reporter = Reporter(display, container.name)
+        reporter = StepReporter(display, container.name)
         reporter.working(f"Commit {container.name} Committing")
         identity = context.cli.client.post("/commit", query)["Id"]
         reporter.done(f"Commit {container.name} Committed as {identity}")
     return 0
 
 
-def export(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_export(context: ComposeContext, flags: Flags, words: list[str]) -> int:
     import sys
 
-    container = _container(context, words[0], flags.number("index"))
+    container = _find_container(context, words[0], flags.number("index"))
     output = flags.text("output")
     if not output and sys.stdout.isatty():
         raise Exit(1, "output option is required when exporting to terminal")
@@ -65,7 +65,7 @@ def export(context: ComposeContext, flags: Flags, words: list[str]) -> int:
 
 INDEX = Flag("index", "", "int", "index of the container if service has multiple replicas")
 COMMIT = Verb(
-    commit,
+    run_compose_commit,
     "[OPTIONS] SERVICE [REPOSITORY[:TAG]]",
     flags=(
         Flag("author", "a", "string", 'Author (e.g., "Ada <ada@example.com>")'),
@@ -78,7 +78,7 @@ COMMIT = Verb(
     most=2,
 )
 EXPORT = Verb(
-    export,
+    run_compose_export,
     "[OPTIONS] SERVICE",
     flags=(INDEX, Flag("output", "o", "string", "Write to a file, instead of STDOUT")),
     least=1,
@@ -86,11 +86,11 @@ EXPORT = Verb(
 )
 
 
-def _containers(
+def _list_copy_containers(
     context: ComposeContext, service: str, flags: Flags, *, several: bool
 ) -> list[ObservedContainer]:
-    """Copying into a service reaches all its containers unless one is chosen."""
-    found = containers_of(context, [service], oneoff=flags.on("all"))
+    """Return the service's containers: all for `several`, else the first or `--index`."""
+    found = list_service_containers(context, [service], oneoff=flags.on("all"))
     if index := flags.number("index"):
         found = [container for container in found if container.number == index]
     if not found:
@@ -98,7 +98,7 @@ def _containers(
     return found if several else found[:1]
 
 
-def copy(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_cp(context: ComposeContext, flags: Flags, words: list[str]) -> int:
     source, target = words
     from_service, from_path = split_spec(source)
     to_service, to_path = split_spec(target)
@@ -109,11 +109,11 @@ def copy(context: ComposeContext, flags: Flags, words: list[str]) -> int:
     several = bool(to_service)
     service = to_service or from_service
     with context.display("Copying") as display:
-        for container in _containers(context, service, flags, several=several):
+        for container in _list_copy_containers(context, service, flags, several=several):
             inside = f"{container.name}:{to_path if several else from_path}"
             pair = [source, inside] if several else [inside, target]
             text = f"copy {pair[0]} to {pair[1]}"
-            reporter = Reporter(display, container.name)
+            reporter = StepReporter(display, container.name)
             if "-" not in words:
                 reporter.working(f"{text} Copying")
             CONTAINER_CP.run(context.cli, flags, pair)
@@ -123,7 +123,7 @@ def copy(context: ComposeContext, flags: Flags, words: list[str]) -> int:
 
 
 CP = Verb(
-    copy,
+    run_compose_cp,
     "[OPTIONS] SERVICE:SRC_PATH DEST_PATH|-\n\tsampan compose cp [OPTIONS] SRC_PATH|- "
     "SERVICE:DEST_PATH",
     flags=(

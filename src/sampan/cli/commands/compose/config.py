@@ -12,15 +12,15 @@ from typing import Any
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
-from sampan.compose.apply.translate import image_name
+from sampan.compose.apply.translate import name_image
 from sampan.compose.load.consistency import check_names
-from sampan.compose.load.interpolate import variables
+from sampan.compose.load.interpolate import list_variables
 from sampan.compose.load.load import load_project, load_tree
 from sampan.compose.load.selection import NoSuchService
 from sampan.compose.model.encode import to_json, to_yaml
-from sampan.compose.model.hashes import service_hash
-from sampan.compose.model.render import project_json, project_yaml
-from sampan.compose.plan.ordering import order
+from sampan.compose.model.hashes import hash_service
+from sampan.compose.model.render import render_for_json, render_for_yaml
+from sampan.compose.plan.ordering import order_services
 from sampan.lib.jsontext import decode
 from sampan.lib.records import replace
 
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 COLUMN = 20
 
 
-def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_config(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     for name, show in _LISTS.items():
         if flags.on(name) or (name == "hash" and flags.text(name)):
             show(context, flags, names)
@@ -47,9 +47,13 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
         raise Exit(1, f'unsupported format "{kind}"')
     whole = flags.on("no-interpolate")
     if flags.on("quiet") and not whole:
-        _consistent(context, flags, names)
+        _load_checked(context, flags, names)
         return 0
-    text = _tree(context, flags, names, kind) if whole else _canonical(context, flags, names, kind)
+    text = (
+        _format_tree(context, flags, names, kind)
+        if whole
+        else _format_project(context, flags, names, kind)
+    )
     if flags.on("quiet"):
         return 0
     if flags.text("output"):
@@ -59,7 +63,7 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def _options(context: ComposeContext, flags: Flags, names: list[str]) -> LoadOptions:
+def _make_load_options(context: ComposeContext, flags: Flags, names: list[str]) -> LoadOptions:
     consistent = not flags.on("no-consistency")
     return replace(
         context.load_options(names),
@@ -75,7 +79,7 @@ def _options(context: ComposeContext, flags: Flags, names: list[str]) -> LoadOpt
 def _load(
     context: ComposeContext, flags: Flags, names: list[str], *, environment: bool = True
 ) -> Project:
-    options = _options(context, flags, names)
+    options = _make_load_options(context, flags, names)
     if not environment:
         options = replace(options, resolve_environment=False)
     project = load_project(options)
@@ -84,98 +88,102 @@ def _load(
     return project
 
 
-def _consistent(context: ComposeContext, flags: Flags, names: list[str]) -> Project:
+def _load_checked(context: ComposeContext, flags: Flags, names: list[str]) -> Project:
     project = _load(context, flags, names)
     if not flags.on("no-consistency"):
         check_names(project)
     return project
 
 
-def _canonical(context: ComposeContext, flags: Flags, names: list[str], kind: str) -> str:
-    project = _consistent(context, flags, names)
+def _format_project(context: ComposeContext, flags: Flags, names: list[str], kind: str) -> str:
+    project = _load_checked(context, flags, names)
     only = flags.on("lock-image-digests")
     if only or flags.on("resolve-image-digests"):
-        project = pinned(project, context.cli)
-    found = project_json(project) if kind == "json" else project_yaml(project)
+        project = pin_project(project, context.cli)
+    found = render_for_json(project) if kind == "json" else render_for_yaml(project)
     if only:
-        found = {"services": {name: _image(each) for name, each in found["services"].items()}}
+        found = {
+            "services": {name: _keep_image_only(each) for name, each in found["services"].items()}
+        }
     text = to_json(found) if kind == "json" else to_yaml(found)
     return text.replace("$", "$$")
 
 
-def _image(service: dict[str, Any]) -> dict[str, Any]:
+def _keep_image_only(service: dict[str, Any]) -> dict[str, Any]:
     nothing = {key: None for key in ("command", "entrypoint") if key in service}
     return nothing | {key: service[key] for key in ("image",) if key in service}
 
 
-def _tree(context: ComposeContext, flags: Flags, names: list[str], kind: str) -> str:
-    loaded = load_tree(_options(context, flags, names))
+def _format_tree(context: ComposeContext, flags: Flags, names: list[str], kind: str) -> str:
+    loaded = load_tree(_make_load_options(context, flags, names))
     for warning in loaded.notes.warnings:
         context.warn(warning)
     tree = loaded.tree
     if flags.on("lock-image-digests") or flags.on("resolve-image-digests"):
-        tree = pinned_tree(tree, context.cli)
+        tree = pin_tree(tree, context.cli)
     if flags.on("lock-image-digests"):
         services = tree.get("services") or {}
-        tree = {"services": {name: _image(each or {}) for name, each in services.items()}}
-    return to_json(_sorted(tree)) if kind == "json" else to_yaml(tree, sort=True)
+        tree = {"services": {name: _keep_image_only(each or {}) for name, each in services.items()}}
+    return to_json(_sort_keys(tree)) if kind == "json" else to_yaml(tree, sort=True)
 
 
-def _sorted(value: Any) -> Any:
+def _sort_keys(value: Any) -> Any:
     if isinstance(value, dict):
-        return {key: _sorted(value[key]) for key in sorted(value)}
-    return [_sorted(each) for each in value] if isinstance(value, list) else value
+        return {key: _sort_keys(value[key]) for key in sorted(value)}
+    return [_sort_keys(each) for each in value] if isinstance(value, list) else value
 
 
-def _lines(context: ComposeContext, lines: Iterable[str]) -> None:
+def _print_lines(context: ComposeContext, lines: Iterable[str]) -> None:
     context.cli.out("".join(f"{line}\n" for line in lines))
 
 
-def _services(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
+def _print_services(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
     if flags.on("no-interpolate"):
-        tree = load_tree(_options(context, flags, [])).tree
-        _lines(context, sorted(tree.get("services") or {}))
+        tree = load_tree(_make_load_options(context, flags, [])).tree
+        _print_lines(context, sorted(tree.get("services") or {}))
         return
-    _lines(context, order(_load(context, flags, [], environment=False).services))
+    _print_lines(context, order_services(_load(context, flags, [], environment=False).services))
 
 
-def _volumes(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
-    _lines(context, sorted(_load(context, flags, [], environment=False).volumes))
+def _print_volumes(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
+    _print_lines(context, sorted(_load(context, flags, [], environment=False).volumes))
 
 
-def _networks(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
-    _lines(context, sorted(_load(context, flags, [], environment=False).networks))
+def _print_networks(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
+    _print_lines(context, sorted(_load(context, flags, [], environment=False).networks))
 
 
-def _models(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
+def _print_models(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
     models = _load(context, flags, [], environment=False).models
-    _lines(context, (each.model for _, each in sorted(models.items()) if each.model))
+    _print_lines(context, (each.model for _, each in sorted(models.items()) if each.model))
 
 
-def _hashes(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
+def _print_hashes(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
     project = _load(context, flags, [])  # with env files, as the containers' labels have it
     chosen = flags.text("hash").split(",") if flags.text("hash") != "*" else project.services
     for name in sorted(chosen):
         if name not in project.services:
             raise NoSuchService(name)
-        context.say(f"{name} {service_hash(project.services[name])}")
+        context.say(f"{name} {hash_service(project.services[name])}")
 
 
-def _profiles(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+def _print_profiles(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     project = _load(context, flags, names, environment=False)
     every = project.all_services().values()
-    _lines(context, sorted({profile for service in every for profile in service.profiles}))
+    _print_lines(context, sorted({profile for service in every for profile in service.profiles}))
 
 
-def _images(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+def _print_images(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     project = _load(context, flags, names, environment=False)
-    _lines(context, (image_name(project, each) for _, each in sorted(project.services.items())))
+    _print_lines(
+        context, (name_image(project, each) for _, each in sorted(project.services.items()))
+    )
 
 
-def _variables(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    options = replace(_options(context, flags, names), interpolate=False)
+def _print_variables(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+    options = replace(_make_load_options(context, flags, names), interpolate=False)
     found: dict[str, dict[str, object]] = {}
-    for each in variables(load_tree(options).tree):
+    for each in list_variables(load_tree(options).tree):
         kind = each.operator[-1:]
         found[each.name] = {
             "Name": each.name,
@@ -201,35 +209,35 @@ def _variables(context: ComposeContext, flags: Flags, names: list[str]) -> None:
                 )
                 for name, each in found.items()
             ]
-            _table(context, rows)
+            _print_table(context, rows)
 
 
-def _table(context: ComposeContext, rows: Sequence[tuple[str, ...]]) -> None:
+def _print_table(context: ComposeContext, rows: Sequence[tuple[str, ...]]) -> None:
     widths = [max(COLUMN, *(len(row[i]) + 3 for row in rows)) for i in range(len(rows[0]) - 1)]
     for row in rows:
         cells = [cell.ljust(width) for cell, width in zip(row, widths, strict=False)]
         context.say("".join(cells) + row[-1])
 
 
-def _environment(context: ComposeContext, flags: Flags, names: list[str]) -> None:
+def _print_environment(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     environment = _load(context, flags, names).environment
-    _lines(context, sorted(f"{name}={value}" for name, value in environment.items()))
+    _print_lines(context, sorted(f"{name}={value}" for name, value in environment.items()))
 
 
 _LISTS: dict[str, Callable[[ComposeContext, Flags, list[str]], None]] = {
-    "services": _services,
-    "volumes": _volumes,
-    "networks": _networks,
-    "models": _models,
-    "hash": _hashes,
-    "profiles": _profiles,
-    "images": _images,
-    "variables": _variables,
-    "environment": _environment,
+    "services": _print_services,
+    "volumes": _print_volumes,
+    "networks": _print_networks,
+    "models": _print_models,
+    "hash": _print_hashes,
+    "profiles": _print_profiles,
+    "images": _print_images,
+    "variables": _print_variables,
+    "environment": _print_environment,
 }
 
 CONFIG = Verb(
-    run,
+    run_compose_config,
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("environment", "", "bool", "Print environment used for interpolation."),
@@ -260,8 +268,8 @@ CONFIG = Verb(
 )
 
 
-def pinned(project: Project, context: Context) -> Project:
-    """The project with every service's image by digest. Raises EngineError."""
+def pin_project(project: Project, context: Context) -> Project:
+    """Return the project with every service's image named by digest. Raises EngineError."""
     services = {
         name: replace(service, image=pin(service.image, context)) if service.image else service
         for name, service in project.services.items()
@@ -269,8 +277,8 @@ def pinned(project: Project, context: Context) -> Project:
     return replace(project, services=services)
 
 
-def pinned_tree(tree: dict[str, Any], context: Context) -> dict[str, Any]:
-    """The same for a tree that hasn't become records."""
+def pin_tree(tree: dict[str, Any], context: Context) -> dict[str, Any]:
+    """Return a file's tree with every service's image named by digest. Raises EngineError."""
     services = {
         name: {**service, "image": pin(service["image"], context)}
         if service and service.get("image")
@@ -281,8 +289,10 @@ def pinned_tree(tree: dict[str, Any], context: Context) -> dict[str, Any]:
 
 
 def pin(image: str, context: Context) -> str:
-    """The canonical name with tag and digest. Raises EngineError."""
-    from sampan.cli.credentials import auth_header
+    """Return the image's canonical name with the digest that its registry has now. Raises
+    EngineError.
+    """
+    from sampan.cli.credentials import make_auth_header
     from sampan.client.exchange import quote
     from sampan.oci.digest import parse_digest
     from sampan.oci.reference import parse_reference
@@ -293,7 +303,7 @@ def pin(image: str, context: Context) -> str:
     response = context.client.call(
         "GET",
         f"/distribution/{quote(str(reference))}/json",
-        headers={"X-Registry-Auth": auth_header(context, reference.name)},
+        headers={"X-Registry-Auth": make_auth_header(context, reference.name)},
     )
     digest = decode(response.read().decode())["Descriptor"]["digest"]
     return str(reference.with_digest(parse_digest(digest)))

@@ -1,8 +1,8 @@
-"""What every verb of `compose` gets: the project, the engine, and how progress is shown.
+"""The context of every `compose` verb: the project, the engine, and the display of progress.
 
-A verb that needs the files calls `project()`. One that works on containers calls
-`project_if_any()` and `project_name()`: a project that is named is found by its labels, whatever
-file the folder has, and what only creating needs (files of variables) may be missing.
+A verb that needs the files calls `project()`. One that works on containers calls `project_if_any()`
+and `project_name()`: a named project is found by its labels, whatever file the folder has, and its
+env files may be missing.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class ComposeContext:
 
     @cached_property
     def variables(self) -> Mapping[str, str]:
-        """Our environment and, below it, the project's `.env`: for `-e NAME` and COMPOSE_ ones."""
+        """Return the environment plus the project's `.env`, for `-e NAME` and COMPOSE_ settings."""
         from pathlib import Path
 
         from sampan.compose.load.files import find_variables
@@ -56,7 +56,7 @@ class ComposeContext:
         try:
             return find_variables(
                 files=self.flags.items("file"),
-                project_directory=self._directory(),
+                project_directory=self._get_directory(),
                 env_files=self.flags.items("env-file"),
                 environment=self.environment,
                 working_directory=Path(current_directory()),
@@ -65,10 +65,10 @@ class ComposeContext:
             return self.environment  # who needs the files is told when they are read
 
     def is_set(self, name: str) -> bool:
-        """Whether a COMPOSE_ variable says yes."""
+        """Return whether a COMPOSE_ variable is true."""
         return self.variables.get(name, "").lower() in TRUE
 
-    def _directory(self) -> str:
+    def _get_directory(self) -> str:
         return self.flags.text("project-directory") or self.flags.text("workdir")
 
     def load_options(self, names: Sequence[str] = (), *, needed: bool = True) -> LoadOptions:
@@ -77,7 +77,7 @@ class ComposeContext:
         files = self.flags.items("file")
         return LoadOptions(
             files=files,
-            project_directory=self._directory(),
+            project_directory=self._get_directory(),
             project_name=self.flags.text("project-name"),
             env_files=self.flags.items("env-file"),
             profiles=self.flags.items("profile"),
@@ -97,9 +97,9 @@ class ComposeContext:
     def project(
         self, names: Sequence[str] = (), *, needed: bool = True, complete: bool = True
     ) -> Project:
-        """The project, narrowed to the services named and (`needed`) those that they need.
+        """Load the project with the named services and, if `needed`, their dependencies.
 
-        Its warnings are printed once. `complete`: with what the services' env files set.
+        Warnings are printed once. `complete` also reads the services' env files.
         """
         from sampan.compose.load.load import load_project
         from sampan.lib.records import replace
@@ -117,21 +117,20 @@ class ComposeContext:
         return self._projects[key]
 
     def project_if_any(self, names: Sequence[str] = (), *, needed: bool = True) -> Project | None:
-        """What the files say; None when there is but a name, by which containers are found.
+        """Load the project, or return None if only its name is known.
 
-        An option names the project unless files are given, too; the variable does when the files
-        can't be read.
+        That is so with `-p` but no `-f`, and with COMPOSE_PROJECT_NAME if the files can't be read.
         """
         if self.flags.text("project-name") and not self.flags.items("file"):
             return None
         try:
             return self.project(names, needed=needed, complete=False)
         except SampanError:
-            if self._given_name():
+            if self._get_given_name():
                 return None
             raise
 
-    def _given_name(self) -> str:
+    def _get_given_name(self) -> str:
         named = self.flags.text("project-name")
         return (named or self.variables.get("COMPOSE_PROJECT_NAME", "")).lower()
 
@@ -139,7 +138,7 @@ class ComposeContext:
         project = self.project_if_any()
         if project is not None:
             return project.name
-        return self._given_name()
+        return self._get_given_name()
 
     @property
     def dry_run(self) -> bool:
@@ -147,7 +146,7 @@ class ComposeContext:
 
     @property
     def parallel(self) -> int:
-        """At most so many requests at once; 0 for no limit."""
+        """Return how many requests may run at once; 0 means no limit."""
         given = self.flags.number("parallel")
         if not self.flags.given("parallel"):
             text = self.variables.get(PARALLEL_VARIABLE, "")
@@ -157,7 +156,7 @@ class ComposeContext:
         return max(given, 0)
 
     def colours(self, descriptor: int) -> bool:
-        """Whether escape sequences may be written to a descriptor."""
+        """Return whether escape sequences may be written to a descriptor."""
         import os
 
         wanted = self.flags.text("ansi")
@@ -170,25 +169,25 @@ class ComposeContext:
         return os.isatty(descriptor)
 
     def display(self, title: str = "Running") -> Display:
-        """Shows progress on standard error; a context manager."""
-        from sampan.cli.commands.compose.display import choose
+        """Return a context manager that shows progress, by default on standard error."""
+        from sampan.cli.commands.compose.display import make_display
 
         on_output = self.environment.get("COMPOSE_STATUS_STDOUT", "").lower() in TRUE
         out = sys.stdout if on_output else sys.stderr
         coloured = self.colours(out.fileno())
-        return choose(self.progress, title, out, terminal=coloured, coloured=coloured)
+        return make_display(self.progress, title, out, terminal=coloured, coloured=coloured)
 
     @property
     def progress(self) -> str:
-        """auto, tty, plain, json or quiet."""
+        """Return the kind of display: auto, tty, plain, json or quiet."""
         return self.flags.text("progress") or self.environment.get("COMPOSE_PROGRESS", "auto")
 
     def warn(self, text: str) -> None:
-        """A warning in the form that log readers of Docker Compose know."""
+        """Print a warning in Docker Compose's log format."""
         self._log("warning", text)
 
     def debug(self, text: str) -> None:
-        """For `--verbose`."""
+        """Print a log line if `--verbose` is on."""
         if self.flags.on("verbose"):
             self._log("debug", text)
 

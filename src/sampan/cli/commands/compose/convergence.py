@@ -1,4 +1,4 @@
-"""What `up`, `create`, `scale`, `run` and `watch` share: flags for converging, and doing it."""
+"""The flags and steps that `up`, `create`, `scale`, `run` and `watch` share."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from sampan.cli.command import Exit
 from sampan.cli.flags import Flag, Flags
 from sampan.compose.apply.apply import Apply, ApplyOptions
 from sampan.compose.load.consistency import check_names
-from sampan.compose.plan.convergence import Convergence, Wanted
+from sampan.compose.plan.convergence import Convergence, UpOptions
 from sampan.compose.plan.images import ImageChoice
-from sampan.compose.plan.ordering import scaled
+from sampan.compose.plan.ordering import scale_services
 from sampan.compose.plan.plan import PlanOptions, Recreate
 
 TYPE_CHECKING = False
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from sampan.cli.commands.compose.display import Display
     from sampan.cli.flags import Flags
     from sampan.compose.model.model import Project
-    from sampan.compose.plan.actions import Plan
+    from sampan.compose.plan.actions import ProjectPlan
 
 CHANGES_STATUS = 2
 PULL_POLICIES = frozenset({"always", "missing", "never", "build", "policy", ""})
@@ -46,8 +46,8 @@ SHARED_FLAGS = (
 )
 
 
-def counts(items: Sequence[str]) -> dict[str, int]:
-    """SERVICE=NUM. Raises Exit."""
+def parse_counts(items: Sequence[str]) -> dict[str, int]:
+    """Parse SERVICE=NUM items. Raises Exit."""
     found = {}
     for item in items:
         name, equals, number = item.partition("=")
@@ -59,14 +59,14 @@ def counts(items: Sequence[str]) -> dict[str, int]:
     return found
 
 
-def removes_orphans(context: ComposeContext, flags: Flags) -> bool:
-    """The flag, else the variable."""
+def should_remove_orphans(context: ComposeContext, flags: Flags) -> bool:
+    """Return `--remove-orphans` if it is given, else COMPOSE_REMOVE_ORPHANS."""
     given = flags.given("remove-orphans")
     return flags.on("remove-orphans") if given else context.is_set(REMOVE_ORPHANS)
 
 
-def wanted(context: ComposeContext, flags: Flags, names: Sequence[str]) -> Wanted:
-    """The flags as choices. Raises Exit for those that exclude each other."""
+def read_up_options(context: ComposeContext, flags: Flags, names: Sequence[str]) -> UpOptions:
+    """Return the flags as options of a convergence. Raises Exit if they exclude each other."""
     if flags.on("force-recreate") and flags.on("no-recreate"):
         raise Exit(1, "--force-recreate and --no-recreate are incompatible")
     renewed = flags.on("renew-anon-volumes")
@@ -85,7 +85,7 @@ def wanted(context: ComposeContext, flags: Flags, names: Sequence[str]) -> Wante
     needed = Recreate.NEVER if policy is Recreate.NEVER else Recreate.DIVERGED
     if flags.on("always-recreate-deps"):
         needed = Recreate.FORCE
-    return Wanted(
+    return UpOptions(
         images=ImageChoice(
             pull="" if pull == "policy" else pull,
             build=flags.on("build"),
@@ -95,7 +95,7 @@ def wanted(context: ComposeContext, flags: Flags, names: Sequence[str]) -> Wante
             selected=frozenset(names),
             recreate=policy,
             recreate_dependencies=needed,
-            remove_orphans=removes_orphans(context, flags),
+            remove_orphans=should_remove_orphans(context, flags),
             recreate_volumes=flags.on("yes"),
             start=not flags.on("no-start"),
         ),
@@ -108,14 +108,14 @@ def wanted(context: ComposeContext, flags: Flags, names: Sequence[str]) -> Wante
     )
 
 
-def scaled_project(
+def load_scaled_project(
     context: ComposeContext, flags: Flags, names: Sequence[str], *, needed: bool = True
 ) -> Project:
-    return scaled(context.project(names, needed=needed), counts(flags.items("scale")))
+    return scale_services(context.project(names, needed=needed), parse_counts(flags.items("scale")))
 
 
 def _make_convergence(
-    context: ComposeContext, project: Project, display: Display, choices: Wanted, flags: Flags
+    context: ComposeContext, project: Project, display: Display, choices: UpOptions, flags: Flags
 ) -> Convergence:
     from sampan.cli.commands.compose.image_provider import CliImages
 
@@ -126,8 +126,8 @@ def _make_convergence(
 
 
 def prepare_plan(
-    context: ComposeContext, project: Project, display: Display, choices: Wanted, flags: Flags
-) -> tuple[Apply, Plan]:
+    context: ComposeContext, project: Project, display: Display, choices: UpOptions, flags: Flags
+) -> tuple[Apply, ProjectPlan]:
     """Pull and build the images, then return the plan and its runner; print the plan's warnings."""
     apply, plan = _make_convergence(context, project, display, choices, flags).plan()
     _print_warnings(context, plan)
@@ -135,7 +135,7 @@ def prepare_plan(
 
 
 def converge(
-    context: ComposeContext, project: Project, display: Display, choices: Wanted, flags: Flags
+    context: ComposeContext, project: Project, display: Display, choices: UpOptions, flags: Flags
 ) -> Apply:
     """Bring the project to the wanted state; return the runner, which knows its containers."""
     apply, plan = prepare_plan(context, project, display, choices, flags)
@@ -143,7 +143,7 @@ def converge(
     return apply
 
 
-def show_foreseen(context: ComposeContext, project: Project, choices: Wanted) -> int:
+def print_dry_run(context: ComposeContext, project: Project, choices: UpOptions) -> int:
     """Print the plan without changing anything; return 0 if there is nothing to do, else 2."""
     with context.display() as display:
         foreseen = _make_convergence(context, project, display, choices, Flags(())).foresee()
@@ -153,8 +153,8 @@ def show_foreseen(context: ComposeContext, project: Project, choices: Wanted) ->
     return CHANGES_STATUS if foreseen.images or foreseen.plan.changes else 0
 
 
-def _print_warnings(context: ComposeContext, plan: Plan) -> None:
-    """The plan's warnings, and containers that no service wants."""
+def _print_warnings(context: ComposeContext, plan: ProjectPlan) -> None:
+    """Print the plan's warnings, and the containers that belong to no service."""
     for warning in plan.warnings:
         context.warn(warning)
     if plan.orphans and not context.is_set(IGNORE_ORPHANS):

@@ -14,7 +14,7 @@ from threading import Event as Flag
 from threading import Lock, Thread
 
 from sampan.cli.command import Exit
-from sampan.compose.apply.progress import Event, Phase
+from sampan.compose.apply.progress import StepEvent, StepPhase
 from sampan.lib.jsontext import encode
 
 TYPE_CHECKING = False
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     class Display(Protocol):
         """Gets events from any thread, between enter and exit; `suspended` lets others print."""
 
-        def report(self, event: Event) -> None: ...
+        def report(self, event: StepEvent) -> None: ...
         def suspended(self) -> AbstractContextManager[None]: ...
         def __enter__(self) -> Self: ...
         def __exit__(
@@ -41,18 +41,22 @@ if TYPE_CHECKING:
 REDRAW_S = 0.1
 SPINNER = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
 GREEN, RED, YELLOW, BLUE, RESET = "\033[32m", "\033[31m", "\033[33m", "\033[34m", "\033[0m"
-MARKS = {Phase.DONE: ("✔", GREEN), Phase.WARNING: ("!", YELLOW), Phase.ERROR: ("✘", RED)}
+MARKS = {
+    StepPhase.DONE: ("✔", GREEN),
+    StepPhase.WARNING: ("!", YELLOW),
+    StepPhase.ERROR: ("✘", RED),
+}
 
 
-def said(event: Event) -> str:
-    """The word and its detail; engines' messages begin with "Error" themselves."""
+def format_event(event: StepEvent) -> str:
+    """Return an event's word and detail; an engine's message begins with "Error" itself."""
     if event.detail.startswith(event.text):
         return event.detail
     return f"{event.text} {event.detail}".rstrip()
 
 
 class _Scoped:
-    """Nothing to begin or end."""
+    """The base of displays: a context manager that does nothing."""
 
     def __enter__(self) -> Self:
         return self
@@ -66,63 +70,63 @@ class _Scoped:
         self.close()
 
     def close(self) -> None:
-        """Ends the display."""
+        """End the display."""
 
     @contextmanager
     def suspended(self) -> Iterator[None]:
-        """Others may print in between."""
+        """Let others print during the block."""
         yield
 
 
-class Plain(_Scoped):
-    """One line an event."""
+class PlainProgress(_Scoped):
+    """One line for each event."""
 
     def __init__(self, out: TextIO) -> None:
         self._out = out
         self._lock = Lock()
 
-    def report(self, event: Event) -> None:
+    def report(self, event: StepEvent) -> None:
         if event.near:
             detail = event.detail.removeprefix("Error response from daemon: ")
             words = f" {event.subject} {event.text} {detail}"
         else:
-            words = f" {event.subject}  {said(event)}"
+            words = f" {event.subject}  {format_event(event)}"
         with self._lock:
             self._out.write(words + "\n")
             self._out.flush()
 
 
-class Json(Plain):
-    """One JSON object an event."""
+class Json(PlainProgress):
+    """One JSON object for each event."""
 
-    def report(self, event: Event) -> None:
+    def report(self, event: StepEvent) -> None:
         found: dict[str, object] = {"id": event.subject, "status": event.text}
         if event.detail:
             found["text"] = event.detail
-        if event.phase is Phase.ERROR:
+        if event.phase is StepPhase.ERROR:
             found["error"] = True
         with self._lock:
             self._out.write(encode(found) + "\n")
             self._out.flush()
 
 
-class Quiet(_Scoped):
-    """Nothing at all."""
+class QuietProgress(_Scoped):
+    """No output."""
 
-    def report(self, event: Event) -> None:
-        """Not shown."""
+    def report(self, event: StepEvent) -> None:
+        """Ignore the event."""
 
 
 class _Row:
     __slots__ = ("began_s", "ended_s", "event")
 
-    def __init__(self, event: Event, now_s: float) -> None:
+    def __init__(self, event: StepEvent, now_s: float) -> None:
         self.event = event
         self.began_s = now_s
         self.ended_s = 0.0
 
 
-class Terminal(_Scoped):
+class TerminalProgress(_Scoped):
     """Rows by subject, drawn again ten times a second by a thread of its own."""
 
     def __init__(self, out: TextIO, title: str, *, columns: int, rows: int) -> None:
@@ -136,18 +140,18 @@ class Terminal(_Scoped):
         self._paused = False
         self._frame = 0
         self._ended = Flag()
-        self._thread = Thread(target=self._draw_on, daemon=True)
+        self._thread = Thread(target=self._draw_until_closed, daemon=True)
 
     def __enter__(self) -> Self:
         self._thread.start()
         return self
 
-    def report(self, event: Event) -> None:
+    def report(self, event: StepEvent) -> None:
         now_s = time.monotonic()
         with self._lock:
             row = self._rows.setdefault(event.subject, _Row(event, now_s))
             row.event = event
-            row.ended_s = 0.0 if event.phase is Phase.WORKING else now_s
+            row.ended_s = 0.0 if event.phase is StepPhase.WORKING else now_s
 
     def close(self) -> None:
         self._ended.set()
@@ -156,7 +160,7 @@ class Terminal(_Scoped):
 
     @contextmanager
     def suspended(self) -> Iterator[None]:
-        """What was drawn stays where it is; drawing goes on below what others print."""
+        """Stop drawing during the block, and go on below what others have printed."""
         self._draw()
         with self._lock:
             self._paused = True
@@ -167,7 +171,7 @@ class Terminal(_Scoped):
                 self._paused = False
                 self._drawn = 0
 
-    def _draw_on(self) -> None:
+    def _draw_until_closed(self) -> None:
         while not self._ended.wait(REDRAW_S):
             self._draw()
 
@@ -175,7 +179,7 @@ class Terminal(_Scoped):
         with self._lock:
             if self._paused or not self._rows:
                 return
-            lines = self._lines()
+            lines = self._format_lines()
             up = f"\033[{self._drawn}A" if self._drawn else ""
             body = "".join(f"\033[2K{line}\n" for line in lines)
             self._out.write(f"{up}\r\033[?25l{body}\033[J\033[?25h")
@@ -183,48 +187,48 @@ class Terminal(_Scoped):
             self._drawn = len(lines)
             self._frame += 1
 
-    def _lines(self) -> list[str]:
-        done = sum(row.event.phase is not Phase.WORKING for row in self._rows.values())
+    def _format_lines(self) -> list[str]:
+        done = sum(row.event.phase is not StepPhase.WORKING for row in self._rows.values())
         head = f"[+] {self._title} {done}/{len(self._rows)}"
         if done == len(self._rows):
             head = f"{BLUE}{head}{RESET}"
         width = max(len(subject) for subject in self._rows)
         shown = list(self._rows.items())
         if len(shown) > self._most:
-            busy = [item for item in shown if item[1].event.phase is Phase.WORKING]
-            rest = [item for item in shown if item[1].event.phase is not Phase.WORKING]
+            busy = [item for item in shown if item[1].event.phase is StepPhase.WORKING]
+            rest = [item for item in shown if item[1].event.phase is not StepPhase.WORKING]
             shown = (busy + rest[::-1])[: self._most]
-        return [head, *(self._line(subject, row, width) for subject, row in shown)]
+        return [head, *(self._format_line(subject, row, width) for subject, row in shown)]
 
-    def _line(self, subject: str, row: _Row, width: int) -> str:
+    def _format_line(self, subject: str, row: _Row, width: int) -> str:
         event = row.event
         mark, colour = MARKS.get(event.phase, (SPINNER[self._frame % len(SPINNER)], YELLOW))
         passed_s = (row.ended_s or time.monotonic()) - row.began_s
-        text = f" {said(event)}"
+        text = f" {format_event(event)}"
         time_text = f" {passed_s:.1f}s "
         room = max(self._columns - width - len(time_text) - 5, 8)
         if len(text) > room:
             text = text[: room - 3] + "..."
-        shade = colour if event.phase is not Phase.WORKING else GREEN
+        shade = colour if event.phase is not StepPhase.WORKING else GREEN
         return (
             f" {colour}{mark}{RESET} {subject.ljust(width)} {shade}{text}{RESET}"
             f" {BLUE}{time_text}{RESET}"
         )
 
 
-def choose(kind: str, title: str, out: TextIO, *, terminal: bool, coloured: bool) -> Display:
-    """Raises Exit for a kind that there isn't."""
+def make_display(kind: str, title: str, out: TextIO, *, terminal: bool, coloured: bool) -> Display:
+    """Return the display for a `--progress` value. Raises Exit for an unknown one."""
     if kind in {"auto", ""}:
         kind = "tty" if terminal and out.isatty() else "plain"
     if kind == "tty" and coloured:
-        from sampan.cli.terminal import size
+        from sampan.cli.terminal import get_size
 
-        rows, columns = size(out.fileno())
-        return Terminal(out, title, columns=columns or 80, rows=rows or 25)
+        rows, columns = get_size(out.fileno())
+        return TerminalProgress(out, title, columns=columns or 80, rows=rows or 25)
     if kind in {"plain", "tty"}:
-        return Plain(out)
+        return PlainProgress(out)
     if kind in {"json", "rawjson"}:
         return Json(out)
     if kind in {"quiet", "none"}:
-        return Quiet()
+        return QuietProgress()
     raise Exit(1, f'unsupported --progress value "{kind}"')

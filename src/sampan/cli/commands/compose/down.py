@@ -1,13 +1,13 @@
-"""`down`: containers and networks go; volumes and images on demand."""
+"""`down`: removes containers and networks, and on demand volumes and images."""
 
 from __future__ import annotations
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.convergence import CHANGES_STATUS, removes_orphans
+from sampan.cli.commands.compose.convergence import CHANGES_STATUS, should_remove_orphans
 from sampan.cli.commands.compose.selection import check_services
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
-from sampan.compose.plan.down import ALL, LOCAL, Down, DownOptions, look, plan_down
+from sampan.compose.plan.down import ALL, LOCAL, Down, DownOptions, find_present, plan_down
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     images = flags.text("rmi")
     if images not in {"", ALL, LOCAL}:
         raise Exit(1, f'invalid value for --rmi: "{images}"')
@@ -25,11 +25,11 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
         services=frozenset(names),
         volumes=flags.on("volumes"),
         images=images,
-        remove_orphans=removes_orphans(context, flags),
+        remove_orphans=should_remove_orphans(context, flags),
         timeout_s=flags.number("timeout") if flags.given("timeout") else None,
         parallel=context.parallel,
     )
-    plan = plan_down(project, look(context.api, name, project, options), options)
+    plan = plan_down(project, find_present(context.api, name, project, options), options)
     if context.dry_run:
         for line in plan.lines():
             context.say(line)
@@ -42,7 +42,7 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
 
 
 DOWN = Verb(
-    run,
+    run_compose_down,
     "[OPTIONS] [SERVICES]",
     flags=(
         Flag("remove-orphans", "", "bool", "Remove containers for services not in the file"),

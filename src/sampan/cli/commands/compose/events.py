@@ -1,4 +1,4 @@
-"""`events`: what happens to a project's containers."""
+"""`events`: the events of a project's containers."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ HIDDEN = "com.docker.compose."
 NANOS = 10**9
 
 
-def _attributes(event: Event) -> dict[str, str]:
+def _list_public_attributes(event: Event) -> dict[str, str]:
     found = (event.get("Actor") or {}).get("Attributes") or {}
     return {key: value for key, value in sorted(found.items()) if not key.startswith(HIDDEN)}
 
 
-def _json(event: Event) -> str:
+def _format_json(event: Event) -> str:
     actor = event.get("Actor") or {}
     attributes = actor.get("Attributes") or {}
     nanos = int(event.get("timeNano") or 0)
@@ -39,7 +39,7 @@ def _json(event: Event) -> str:
     return encode(
         {
             "action": event.get("Action", ""),
-            "attributes": _attributes(event),
+            "attributes": _list_public_attributes(event),
             "id": actor.get("ID", ""),
             "service": attributes.get(SERVICE, ""),
             "time": f"{moment}{fraction}Z",
@@ -48,41 +48,43 @@ def _json(event: Event) -> str:
     )
 
 
-def _line(event: Event) -> str:
+def _format_line(event: Event) -> str:
     nanos = int(event.get("timeNano") or 0)
     moment = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(nanos // NANOS))
     identity = (event.get("Actor") or {}).get("ID", "")
-    pairs = ", ".join(f"{key}={value}" for key, value in _attributes(event).items())
+    pairs = ", ".join(f"{key}={value}" for key, value in _list_public_attributes(event).items())
     micros = nanos % NANOS // 1000
     return f"{moment}.{micros:06d} container {event.get('Action', '')} {identity} ({pairs})"
 
 
-def _wanted(event: Event, names: list[str]) -> bool:
+def _is_wanted(event: Event, names: list[str]) -> bool:
     attributes = (event.get("Actor") or {}).get("Attributes") or {}
     if attributes.get(ONEOFF) == "True":
         return False
     return not names or attributes.get(SERVICE) in names
 
 
-def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    from sampan.cli.commands.system.events import moment_text
+def run_compose_events(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    from sampan.cli.commands.system.events import parse_time_flag
 
     check_services(context, names)
     filters = {"label": [f"{PROJECT}={context.project_name()}"], "type": ["container"]}
     query = encode_filters(filters)
     query += [
-        (name, moment_text(flags.text(name))) for name in ("since", "until") if flags.text(name)
+        (name, parse_time_flag(flags.text(name))) for name in ("since", "until") if flags.text(name)
     ]
     response = context.api.events(query)
     for event in context.cli.client.objects(response):
-        if _wanted(event, names):
-            context.cli.out((_json(event) if flags.on("json") else _line(event)) + "\n")
+        if _is_wanted(event, names):
+            context.cli.out(
+                (_format_json(event) if flags.on("json") else _format_line(event)) + "\n"
+            )
             sys.stdout.flush()
     return 0
 
 
 EVENTS = Verb(
-    run,
+    run_compose_events,
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("json", "", "bool", "Output events as a stream of json objects"),

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import sys
 
-from sampan.cli.attachment import Detached, Session, stay_attached
+from sampan.cli.attachment import AttachSession, Detached, stay_attached
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.selection import one_container
+from sampan.cli.commands.compose.selection import find_running_container
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 
@@ -16,9 +16,9 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def run(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_exec(context: ComposeContext, flags: Flags, words: list[str]) -> int:
     service, *command = words
-    container = one_container(context, service, flags.number("index"))
+    container = find_running_container(context, service, flags.number("index"))
     detach = flags.on("detach")
     tty = sys.stdout.isatty() and sys.stdin.isatty() and not flags.on("no-tty") and not detach
     stdin = flags.on("interactive") and not detach
@@ -45,16 +45,16 @@ def run(context: ComposeContext, flags: Flags, words: list[str]) -> int:
 
         follow_window(client, f"/exec/{process}/resize")
     try:
-        Session(hijacked, tty=tty, stdin=stdin).run()
+        AttachSession(hijacked, tty=tty, stdin=stdin).run()
     except Detached:
         return 0
     return int(client.get(f"/exec/{process}/json")["ExitCode"] or 0)
 
 
-def attach(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_attach(context: ComposeContext, flags: Flags, words: list[str]) -> int:
     from sampan.cli.attachment import ExitWait
 
-    container = one_container(context, words[0], flags.number("index"))
+    container = find_running_container(context, words[0], flags.number("index"))
     client = context.cli.client
     config = client.get(f"/containers/{container.id}/json")["Config"]
     tty = bool(config["Tty"])
@@ -80,7 +80,7 @@ def attach(context: ComposeContext, flags: Flags, words: list[str]) -> int:
 INDEX = Flag("index", "", "int", "Index of the container if service has multiple replicas")
 
 EXEC = Verb(
-    run,
+    run_compose_exec,
     "[OPTIONS] SERVICE COMMAND [ARGS...]",
     flags=(
         Flag("detach", "d", "bool", "Detached mode: Run command in the background"),
@@ -98,7 +98,7 @@ EXEC = Verb(
     interspersed=False,
 )
 ATTACH = Verb(
-    attach,
+    run_compose_attach,
     "[OPTIONS] SERVICE",
     flags=(
         Flag("detach-keys", "", "string", "Override the key sequence for detaching"),

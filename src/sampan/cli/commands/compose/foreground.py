@@ -1,9 +1,9 @@
-"""`up` in the foreground: logs of services until they end, one of them ends, or Ctrl-C.
+"""`up` in the foreground: the services' logs until they end, one of them ends, or Ctrl-C.
 
-It is about the services that were named, without names about those whose output is shown: their
-dependencies may go on running when it ends, and end while it goes on. Attaching stands between
-creating and starting, so that not a line is lost; a container that starts again is followed through
-its log from that moment. The first interrupt stops gracefully, a second one kills.
+The command watches the named services, or without names those whose output is shown; their
+dependencies may end earlier or run on. It attaches between creating and starting, so that no line
+is lost. A container that starts again is followed through its log from that moment. The first
+interrupt stops gracefully, a second one kills.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from queue import Empty
 
 from sampan.cli.commands.compose.convergence import prepare_plan
 from sampan.compose.api import Query
-from sampan.compose.apply.lifecycle import Lifecycle, dependency_map, in_order
-from sampan.compose.apply.logs import STDERR, LogPrinter, copy_logs, logs_query, read_streams
-from sampan.compose.apply.monitor import ENDED, STARTED, Monitor, ends_for_good
-from sampan.compose.plan.actions import Kind, Plan
-from sampan.compose.plan.observe import list_containers, without_project
+from sampan.compose.apply.lifecycle import ContainerVerbs, act_in_order, map_dependencies
+from sampan.compose.apply.logs import STDERR, LogPrinter, copy_logs, make_logs_query, read_streams
+from sampan.compose.apply.monitor import ENDED, STARTED, ProjectMonitor, has_ended_for_good
+from sampan.compose.plan.actions import ActionKind, ProjectPlan
+from sampan.compose.plan.observe import list_containers, strip_project
 from sampan.errors import SampanError
 
 TYPE_CHECKING = False
@@ -32,10 +32,10 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
     from sampan.client.api import Hijacked
     from sampan.compose.apply.apply import Apply
-    from sampan.compose.apply.conditions import Member
-    from sampan.compose.apply.monitor import Happening
+    from sampan.compose.apply.conditions import ServiceContainer
+    from sampan.compose.apply.monitor import ContainerChange
     from sampan.compose.model.model import Project
-    from sampan.compose.plan.convergence import Wanted
+    from sampan.compose.plan.convergence import UpOptions
     from sampan.compose.plan.observe import ObservedContainer
 
 INTERRUPTED = 130
@@ -45,14 +45,14 @@ CHUNK = 65536
 
 
 class Foreground:
-    """One `up` that stays."""
+    """One `up` that stays in the foreground."""
 
     def __init__(
         self,
         context: ComposeContext,
         flags: Flags,
         project: Project,
-        choices: Wanted,
+        choices: UpOptions,
         names: Sequence[str],
     ) -> None:
         self._context = context
@@ -62,22 +62,22 @@ class Foreground:
         self._names = {
             name for name in project.services if any(fnmatchcase(name, n) for n in names)
         }
-        self._shown = self._attached_services()
+        self._shown = self._list_attached_services()
         self._watched = self._names or self._shown or frozenset(project.services)
         coloured = context.colours(1) and not flags.on("no-color")
         prefixed = not flags.on("no-log-prefix")
         self._printer = LogPrinter(sys.stdout, sys.stderr, coloured=coloured, prefixed=prefixed)
-        self._monitor = Monitor(context.api, project.name)
+        self._monitor = ProjectMonitor(context.api, project.name)
         self._live: dict[str, str] = {}  # watched containers that run, and their services
-        self._readers: dict[str, Reader] = {}
+        self._readers: dict[str, OutputThread] = {}
         self._awaited: set[str] = set()  # attached to, and about to be started
         self._ends: dict[str, str] = {}  # where a container's next log begins
         self._short_names: dict[str, str] = {}
         self._status = 0
         self._chosen_status: int | None = None  # of the service in --exit-code-from
 
-    def _attached_services(self) -> set[str]:
-        """Those whose output is shown."""
+    def _list_attached_services(self) -> set[str]:
+        """Return the services whose output is shown."""
         services = self._project.services
         chosen = set(self._flags.items("attach")) or self._names or set(services)
         if self._flags.on("attach-dependencies"):
@@ -91,14 +91,14 @@ class Foreground:
         }
 
     def run(self) -> int:
-        """The exit status of the command."""
+        """Bring the project up, print its output until it ends, and return the exit status."""
         previous = signal.signal(signal.SIGTERM, _interrupt)
         try:
             with self._context.display() as display:
                 apply, plan = prepare_plan(
                     self._context, self._project, display, self._choices, self._flags
                 )
-                apply.run(_without(plan, Kind.START))
+                apply.run(_drop_actions(plan, ActionKind.START))
             self._follow(apply, plan)
         except KeyboardInterrupt:
             self._stop_gracefully("Gracefully Stopping... press Ctrl+C again to force")
@@ -108,17 +108,18 @@ class Foreground:
             self._monitor.close()
         return self._status if self._chosen_status is None else self._chosen_status
 
-    def _follow(self, apply: Apply, plan: Plan) -> None:
+    def _follow(self, apply: Apply, plan: ProjectPlan) -> None:
+        """Attach to the containers, start them, and wait until they have ended."""
         members = [m for found in apply.containers.members().values() for m in found]
         members = [member for member in members if member.service in self._project.services]
-        self._short_names = {member.id: self._short(member.name) for member in members}
+        self._short_names = {member.id: self._shorten_name(member.name) for member in members}
         self._monitor.listen()
         watch = self._begin_watch()
         self._attach(members)
         self._live = {m.id: m.service for m in members if m.service in self._watched}
-        starts = _only(plan, Kind.START)
+        starts = _keep_actions(plan, ActionKind.START)
         self._awaited = {apply.containers.find(each.key, each.name) for each in starts.actions}
-        apply.hear(self._hook_said)
+        apply.hear(self._print_hook_line)
         with self._context.display() as display:
             apply.progress_to(display)
             apply.run(starts)
@@ -126,7 +127,7 @@ class Foreground:
         self._wait()
         self._join()
 
-    def _attach(self, members: Iterable[Member]) -> None:
+    def _attach(self, members: Iterable[ServiceContainer]) -> None:
         shown = [member for member in members if member.service in self._shown]
         names = self._short_names
         self._printer.register(names[member.id] for member in shown)
@@ -139,30 +140,30 @@ class Foreground:
                 self._follow_log(member.id, names[member.id], since="")
                 continue
             hijacked = self._context.api.attach(member.id)
-            lines = read_streams(_received(hijacked), framed=not tty)
+            lines = read_streams(_receive_chunks(hijacked), framed=not tty)
             self._read(member.id, names[member.id], lines)
 
-    def _hook_said(self, container: str, line: str) -> None:
+    def _print_hook_line(self, container: str, line: str) -> None:
         self._printer.line(f"{self._short_names.get(container, container[:12])} ->", line)
 
-    def _short(self, name: str) -> str:
-        return without_project(name, self._project.name)
+    def _shorten_name(self, name: str) -> str:
+        return strip_project(name, self._project.name)
 
     def _read(self, container: str, name: str, lines: Iterable[tuple[int, str]]) -> None:
         def copy() -> None:
             for stream, line in lines:
                 self._printer.line(name, line, error=stream == STDERR)
 
-        self._readers[container] = Reader(copy)
+        self._readers[container] = OutputThread(copy)
 
     def _follow_log(self, container: str, name: str, *, since: str) -> None:
-        query = logs_query(follow=True, since=since, timestamps=self._flags.on("timestamps"))
+        query = make_logs_query(follow=True, since=since, timestamps=self._flags.on("timestamps"))
         self._readers[container] = start_reader(
             self._context, self._printer, container, name, query
         )
 
     def _begin_watch(self) -> Callable[[], object]:
-        """Changes count from now on; what is returned reacts to them, from when containers run."""
+        """Begin to record file changes for `--watch`; return a function that starts reacting."""
         if not self._flags.on("watch"):
             return lambda: None
         from threading import Thread
@@ -176,17 +177,17 @@ class Foreground:
     # What happens meanwhile
 
     def _wait(self) -> None:
-        """Until nothing runs any more, or something has ended that shouldn't have."""
+        """Handle events until no watched container runs, or an exit aborts the command."""
         while True:
             happening = self._monitor.take_next(None if self._live else GRACE_S)
             if happening is None:
                 return
             if happening.kind == STARTED:
-                self._started(happening)
-            elif self._ended(happening):
+                self._handle_start(happening)
+            elif self._handle_exit(happening):
                 return
 
-    def _started(self, happening: Happening) -> None:
+    def _handle_start(self, happening: ContainerChange) -> None:
         if happening.service not in self._project.services:
             return
         if happening.container in self._awaited:
@@ -197,20 +198,20 @@ class Foreground:
             self._live[happening.container] = happening.service
         reader = self._readers.get(happening.container)
         if happening.service in self._shown and (reader is None or again or reader.ended):
-            name = self._short(happening.name)
+            name = self._shorten_name(happening.name)
             since = self._ends.get(happening.container, "")
             self._follow_log(happening.container, name, since=since)
 
-    def _ended(self, happening: Happening) -> bool:
-        """Whether that was the end of the whole."""
+    def _handle_exit(self, happening: ContainerChange) -> bool:
+        """Report a container's exit, and return whether it aborts the command."""
         self._ends[happening.container] = happening.moment
         if happening.container not in self._live:
             return False
         reader = self._readers.get(happening.container)
         if reader is not None:
             reader.join(JOIN_S)
-        name = self._short(happening.name)
-        for_good = ends_for_good(self._context.api, happening.container)
+        name = self._shorten_name(happening.name)
+        for_good = has_ended_for_good(self._context.api, happening.container)
         restarting = "" if for_good else " (restarting)"
         if happening.service in self._shown:
             self._printer.note(name, f"exited with code {happening.status}{restarting}")
@@ -218,9 +219,10 @@ class Foreground:
             self._readers.pop(happening.container, None)
             return False
         del self._live[happening.container]
-        return self._aborts(happening)
+        return self._abort_if_asked(happening)
 
-    def _aborts(self, happening: Happening) -> bool:
+    def _abort_if_asked(self, happening: ContainerChange) -> bool:
+        """Stop the project if an `--abort-on` flag applies to this exit; return whether it did."""
         chosen = self._flags.text("exit-code-from")
         failure = self._flags.on("abort-on-container-failure")
         if not (chosen or failure or self._flags.on("abort-on-container-exit")):
@@ -232,10 +234,10 @@ class Foreground:
         self._status = happening.status
         self._stop_gracefully("Aborting on container exit...")
         if chosen and self._chosen_status is None:
-            self._chosen_status = self._status_of(chosen)
+            self._chosen_status = self._find_exit_status(chosen)
         return True
 
-    def _status_of(self, service: str) -> int:
+    def _find_exit_status(self, service: str) -> int:
         every = list_containers(self._context.api, self._project.name)
         found = [container for container in every if container.service == service]
         if not found:
@@ -243,8 +245,8 @@ class Foreground:
         state = self._context.api.inspect_container(found[0].id)["State"]
         return int(state["ExitCode"])
 
-    def _containers(self) -> list[ObservedContainer]:
-        """Those that end with the command: of the services named, else of all."""
+    def _list_containers(self) -> list[ObservedContainer]:
+        """Return the containers to stop with the command: of the named services, else all."""
         found = list_containers(self._context.api, self._project.name)
         meant = self._names or self._project.services
         return [container for container in found if container.service in meant]
@@ -259,12 +261,12 @@ class Foreground:
         self._context.err(f"{text}\n")
         try:
             self._stop_all()
-            self._note_the_rest()
+            self._report_stopped()
         except KeyboardInterrupt:
             self._kill_all()
 
-    def _note_the_rest(self) -> None:
-        """Containers that were stopped with the project: their last lines and their ends."""
+    def _report_stopped(self) -> None:
+        """Print the last lines and exit codes of the containers that were just stopped."""
         self._join()
         while self._live:
             try:
@@ -274,32 +276,32 @@ class Foreground:
             if happening.kind != ENDED:
                 continue
             if self._live.pop(happening.container, "") in self._shown:
-                name = self._short(happening.name)
+                name = self._shorten_name(happening.name)
                 self._printer.note(name, f"exited with code {happening.status}")
 
     def _stop_all(self) -> None:
-        containers = self._containers()
+        containers = self._list_containers()
         timeout_s = self._choices.apply.stop_timeout_s
         with self._context.display("Stopping") as display:
-            verbs = Lifecycle(
+            verbs = ContainerVerbs(
                 self._context.api,
                 display,
                 self._project,
                 timeout_s=timeout_s,
-                heard=self._hook_said,
+                heard=self._print_hook_line,
             )
-            needs = dependency_map(self._project, containers)
-            in_order(containers, needs, verbs.stop, reverse=True)
+            needs = map_dependencies(self._project, containers)
+            act_in_order(containers, needs, verbs.stop, reverse=True)
 
     def _kill_all(self) -> None:
         with self._context.display("Killing") as display:
-            verbs = Lifecycle(self._context.api, display, self._project)
-            alive = [container for container in self._containers() if container.alive]
-            in_order(alive, {}, lambda container: verbs.kill(container, "SIGKILL"))
+            verbs = ContainerVerbs(self._context.api, display, self._project)
+            alive = [container for container in self._list_containers() if container.alive]
+            act_in_order(alive, {}, lambda container: verbs.kill(container, "SIGKILL"))
 
 
-class Reader:
-    """A thread that copies one container's output; `ended` when there is no more."""
+class OutputThread:
+    """A thread that copies one container's output; `ended` is set when it is done."""
 
     def __init__(self, copy: Callable[[], None]) -> None:
         from threading import Thread
@@ -326,12 +328,14 @@ class Reader:
 
 def start_reader(
     context: ComposeContext, printer: LogPrinter, container: str, name: str, query: Query
-) -> Reader:
+) -> OutputThread:
     """Start a thread that prints the container's log, each line behind `name`."""
-    return Reader(partial(copy_logs, context.api, container, query, partial(printer.line, name)))
+    return OutputThread(
+        partial(copy_logs, context.api, container, query, partial(printer.line, name))
+    )
 
 
-def _received(hijacked: Hijacked) -> Iterator[bytes]:
+def _receive_chunks(hijacked: Hijacked) -> Iterator[bytes]:
     if hijacked.early:
         yield hijacked.early
     while data := hijacked.stream.recv(CHUNK):
@@ -343,9 +347,9 @@ def _interrupt(_number: int, _frame: FrameType | None) -> None:
     raise KeyboardInterrupt
 
 
-def _without(plan: Plan, kind: Kind) -> Plan:
-    return Plan(actions=tuple(action for action in plan.actions if action.kind is not kind))
+def _drop_actions(plan: ProjectPlan, kind: ActionKind) -> ProjectPlan:
+    return ProjectPlan(actions=tuple(action for action in plan.actions if action.kind is not kind))
 
 
-def _only(plan: Plan, kind: Kind) -> Plan:
-    return Plan(actions=tuple(action for action in plan.actions if action.kind is kind))
+def _keep_actions(plan: ProjectPlan, kind: ActionKind) -> ProjectPlan:
+    return ProjectPlan(actions=tuple(action for action in plan.actions if action.kind is kind))

@@ -1,8 +1,8 @@
-"""How images come: pulls, with their progress in the display, and builds."""
+"""Pulls and builds of services' images, with their progress in the display."""
 
 from __future__ import annotations
 
-from sampan.compose.apply.progress import Reporter
+from sampan.compose.apply.progress import StepReporter
 from sampan.errors import SampanError
 
 TYPE_CHECKING = False
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.commands.compose.display import Display
     from sampan.client.exchange import Response
-    from sampan.compose.model.model import Project, Service
+    from sampan.compose.model.model import ComposeService, Project
 
 
 def read_progress(context: ComposeContext, response: Response) -> Iterator[dict[str, Any]]:
@@ -43,9 +43,9 @@ class CliImages:
         self._quiet = quiet
         self._quiet_build = quiet_build
 
-    def pull(self, service: Service, reference: str) -> None:
-        """Raises SampanError."""
-        reporter = Reporter(self._display, service.name, near=True)
+    def pull(self, service: ComposeService, reference: str) -> None:
+        """Pull an image and report the progress under the service's name. Raises SampanError."""
+        reporter = StepReporter(self._display, service.name, near=True)
         reporter.working("Pulling")
         try:
             self._pull(service, reference)
@@ -57,19 +57,19 @@ class CliImages:
             raise
         reporter.done("Pulled")
 
-    def _pull(self, service: Service, reference: str) -> None:
+    def _pull(self, service: ComposeService, reference: str) -> None:
         from sampan.cli.commands.images.transfer import request_pull
-        from sampan.cli.references import split
+        from sampan.cli.references import split_reference
 
-        name, label = split(reference)
+        name, label = split_reference(reference)
         response = request_pull(self._context.cli, name, label or "latest", service.platform)
         for message in read_progress(self._context, response):
             if message.get("id") and not (self._quiet or message.get("progressDetail")):
-                reporter = Reporter(self._display, str(message["id"]), near=True)
+                reporter = StepReporter(self._display, str(message["id"]), near=True)
                 reporter.done(str(message.get("status", "")))
 
-    def build(self, services: Sequence[Service]) -> None:
-        """Raises SampanError."""
+    def build(self, services: Sequence[ComposeService]) -> None:
+        """Build the services' images. Raises SampanError."""
         from sampan.cli.commands.compose.builds.runner import build_services
 
         more = ["--quiet"] if self._quiet_build else []

@@ -5,14 +5,14 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.selection import containers_of, known_project
+from sampan.cli.commands.compose.selection import list_service_containers, load_known_project
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
-from sampan.compose.apply.conditions import Member, Waiting
-from sampan.compose.apply.lifecycle import Lifecycle, dependency_map, in_order
-from sampan.compose.load.selection import with_selected_services
+from sampan.compose.apply.conditions import ConditionWaiter, ServiceContainer
+from sampan.compose.apply.lifecycle import ContainerVerbs, act_in_order, map_dependencies
+from sampan.compose.load.selection import select_services
 from sampan.compose.plan.convergence import wait_running
-from sampan.compose.plan.observe import Observed, list_containers
+from sampan.compose.plan.observe import ObservedProject, list_containers
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -29,43 +29,47 @@ PLAN_STATUS = 2
 TIMEOUT = Flag("timeout", "t", "int", "Specify a shutdown timeout in seconds")
 
 
-def _timeout_s(flags: Flags) -> int | None:
+def _read_timeout_s(flags: Flags) -> int | None:
     return flags.number("timeout") if flags.given("timeout") else None
 
 
-def _verbs(context: ComposeContext, progress: Progress, timeout_s: int | None = None) -> Lifecycle:
-    return Lifecycle(context.api, progress, context.project_if_any(), timeout_s=timeout_s)
+def _make_lifecycle(
+    context: ComposeContext, progress: Progress, timeout_s: int | None = None
+) -> ContainerVerbs:
+    return ContainerVerbs(context.api, progress, context.project_if_any(), timeout_s=timeout_s)
 
 
-def _dry(context: ComposeContext, verb: str, containers: Sequence[ObservedContainer]) -> int:
+def _print_dry_run(
+    context: ComposeContext, verb: str, containers: Sequence[ObservedContainer]
+) -> int:
     for container in containers:
         context.say(f"{verb:<8} container {container.name}: it is {container.state}")
     return PLAN_STATUS if containers else 0
 
 
-def _each(
+def _act_in_order(
     context: ComposeContext,
     containers: Sequence[ObservedContainer],
     act: Act,
     *,
     reverse: bool = False,
 ) -> None:
-    needs = dependency_map(context.project_if_any(), containers)
-    in_order(containers, needs, act, reverse=reverse, limit=context.parallel)
+    needs = map_dependencies(context.project_if_any(), containers)
+    act_in_order(containers, needs, act, reverse=reverse, limit=context.parallel)
 
 
-def stop(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    containers = containers_of(context, names)
+def run_compose_stop(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    containers = list_service_containers(context, names)
     if context.dry_run:
-        return _dry(context, "stop", [each for each in containers if each.running])
+        return _print_dry_run(context, "stop", [each for each in containers if each.running])
     with context.display("Stopping") as display:
-        verbs = _verbs(context, display, _timeout_s(flags))
-        _each(context, containers, verbs.stop, reverse=True)
+        verbs = _make_lifecycle(context, display, _read_timeout_s(flags))
+        _act_in_order(context, containers, verbs.stop, reverse=True)
     return 0
 
 
-def start(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    project = known_project(context, names)
+def run_compose_start(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    project = load_known_project(context, names)
     if not project.services:
         raise Exit(1, f'no container found for project "{project.name}": not found')
     every = list_containers(context.api, project.name)
@@ -75,13 +79,13 @@ def start(context: ComposeContext, flags: Flags, names: list[str]) -> int:
             raise Exit(1, f'service "{service.name}" has no container to start')
     idle = [container for container in containers if not container.running]
     if context.dry_run:
-        return _dry(context, "start", idle)
+        return _print_dry_run(context, "start", idle)
     with context.display("Starting") as display:
         _start_all(context, display, project, idle)
         if flags.on("wait"):
             timeout_s = flags.number("wait-timeout")
-            chosen = with_selected_services(project, names, dependencies=False)
-            wait_running(context.api, chosen, display, _members(containers), timeout_s)
+            chosen = select_services(project, names, dependencies=False)
+            wait_running(context.api, chosen, display, _group_by_service(containers), timeout_s)
     return 0
 
 
@@ -92,18 +96,18 @@ def _start_all(
     containers: Sequence[ObservedContainer],
 ) -> None:
     from sampan.compose.apply.apply import Apply, ApplyOptions
-    from sampan.compose.plan.actions import Action, Kind, Plan, Subject
-    from sampan.compose.plan.ordering import dependencies, order
+    from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject
+    from sampan.compose.plan.ordering import list_dependencies, order_services
 
     every = list_containers(context.api, project.name)
     options = ApplyOptions(parallel=context.parallel)
-    apply = Apply(context.api, project, Observed(containers=every), progress, options)
-    found: dict[str, list[Action]] = {}
-    for name in order(project.services):
-        before = {a.id for d in dependencies(project.services[name]) for a in found.get(d, ())}
+    apply = Apply(context.api, project, ObservedProject(containers=every), progress, options)
+    found: dict[str, list[PlanAction]] = {}
+    for name in order_services(project.services):
+        before = {a.id for d in list_dependencies(project.services[name]) for a in found.get(d, ())}
         found[name] = [
-            Action(
-                kind=Kind.START,
+            PlanAction(
+                kind=ActionKind.START,
                 subject=Subject.CONTAINER,
                 name=container.name,
                 reason=f"it is {container.state}",
@@ -114,22 +118,24 @@ def _start_all(
             for container in containers
             if container.service == name
         ]
-    apply.run(Plan(actions=tuple(action for actions in found.values() for action in actions)))
+    apply.run(
+        ProjectPlan(actions=tuple(action for actions in found.values() for action in actions))
+    )
 
 
-def restart(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    containers = containers_of(context, names)
-    project = known_project(context)
+def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    containers = list_service_containers(context, names)
+    project = load_known_project(context)
     if names:
-        with_selected_services(project, names)  # which knows them all
+        select_services(project, names)  # which knows them all
         if not flags.on("no-deps"):
-            containers += _dependents(context, project, {each.service for each in containers})
+            containers += _list_dependents(context, project, {each.service for each in containers})
     if context.dry_run:
-        return _dry(context, "restart", containers)
+        return _print_dry_run(context, "restart", containers)
     with context.display("Restarting") as display:
-        verbs = _verbs(context, display, _timeout_s(flags))
-        waiting = Waiting(context.api, display)
-        members = _members(list_containers(context.api, project.name))
+        verbs = _make_lifecycle(context, display, _read_timeout_s(flags))
+        waiting = ConditionWaiter(context.api, display)
+        members = _group_by_service(list_containers(context.api, project.name))
 
         def act(container: ObservedContainer) -> None:
             service = project.all_services().get(container.service)
@@ -138,100 +144,103 @@ def restart(context: ComposeContext, flags: Flags, names: list[str]) -> int:
                 waiting.dependencies(service.name, linked, members)
             verbs.restart(container)
 
-        _each(context, containers, act)
+        _act_in_order(context, containers, act)
     return 0
 
 
-def _members(containers: Sequence[ObservedContainer]) -> dict[str, list[Member]]:
-    """By service."""
-    found: dict[str, list[Member]] = {}
+def _group_by_service(containers: Sequence[ObservedContainer]) -> dict[str, list[ServiceContainer]]:
+    found: dict[str, list[ServiceContainer]] = {}
     for each in containers:
-        found.setdefault(each.service, []).append(Member(each.id, each.name, each.service))
+        found.setdefault(each.service, []).append(
+            ServiceContainer(each.id, each.name, each.service)
+        )
     return found
 
 
-def _dependents(
+def _list_dependents(
     context: ComposeContext, project: Project, services: set[str]
 ) -> list[ObservedContainer]:
-    """Containers of services that restart with these."""
+    """Return the running containers of services that restart with these (`restart: true`)."""
     names = [
         name
         for name, service in project.services.items()
         if name not in services
         and any(how.restart and other in services for other, how in service.depends_on.items())
     ]
-    return containers_of(context, names, all_states=False) if names else []
+    return list_service_containers(context, names, all_states=False) if names else []
 
 
-def kill(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_kill(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     project = context.project_if_any()
     every = list_containers(context.api, context.project_name())
-    containers = containers_of(context, names, all_states=False, oneoff=True)
+    containers = list_service_containers(context, names, all_states=False, oneoff=True)
     orphans = [each for each in every if project and each.service not in project.all_services()]
     orphans = orphans if flags.on("remove-orphans") else []
     if not containers and not orphans:
         context.err("no container to kill")
         return 0
     if context.dry_run:
-        return _dry(context, "kill", containers)
+        return _print_dry_run(context, "kill", containers)
     signal = flags.text("signal")
     with context.display("Killing") as display:
-        verbs = _verbs(context, display)
-        _each(context, containers, lambda container: verbs.kill(container, signal))
-        _each(context, orphans, verbs.remove)
+        verbs = _make_lifecycle(context, display)
+        _act_in_order(context, containers, lambda container: verbs.kill(container, signal))
+        _act_in_order(context, orphans, verbs.remove)
     return 0
 
 
-def pause(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
-    containers = containers_of(context, names, all_states=False)
+def run_compose_pause(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
+    containers = list_service_containers(context, names, all_states=False)
     if context.dry_run:
-        return _dry(context, "pause", containers)
+        return _print_dry_run(context, "pause", containers)
     with context.display("Pausing") as display:
-        _each(context, containers, _verbs(context, display).pause)
+        _act_in_order(context, containers, _make_lifecycle(context, display).pause)
     return 0
 
 
-def unpause(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
-    containers = containers_of(context, names, all_states=False)
+def run_compose_unpause(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
+    containers = list_service_containers(context, names, all_states=False)
     if context.dry_run:
-        return _dry(context, "unpause", containers)
+        return _print_dry_run(context, "unpause", containers)
     with context.display("Unpausing") as display:
-        _each(context, containers, _verbs(context, display).unpause)
+        _act_in_order(context, containers, _make_lifecycle(context, display).unpause)
     return 0
 
 
-def remove(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    containers = containers_of(context, names)
+def run_compose_rm(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    containers = list_service_containers(context, names)
     if not flags.on("stop"):
         containers = [container for container in containers if not container.alive]
     if not containers:
         context.err("No stopped containers\n")
         return 0
     if context.dry_run:
-        return _dry(context, "remove", containers)
+        return _print_dry_run(context, "remove", containers)
     message = f"Going to remove {', '.join(container.name for container in containers)}"
     if flags.on("force"):
         context.say(message)
-    elif not _confirmed(context, message):
+    elif not _confirm(context, message):
         return 0
     with context.display("Removing") as display:
-        verbs = _verbs(context, display)
+        verbs = _make_lifecycle(context, display)
         if flags.on("stop"):
             alive = [each for each in containers if each.alive]
-            _each(context, alive, verbs.stop, reverse=True)
+            _act_in_order(context, alive, verbs.stop, reverse=True)
         volumes = flags.on("volumes")
-        _each(context, containers, lambda container: verbs.remove(container, volumes=volumes))
+        _act_in_order(
+            context, containers, lambda container: verbs.remove(container, volumes=volumes)
+        )
     return 0
 
 
-def _confirmed(context: ComposeContext, message: str) -> bool:
+def _confirm(context: ComposeContext, message: str) -> bool:
     context.say(f"? {message} [y/N]")
     return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 
-STOP = Verb(stop, "[OPTIONS] [SERVICE...]", flags=(TIMEOUT,))
+STOP = Verb(run_compose_stop, "[OPTIONS] [SERVICE...]", flags=(TIMEOUT,))
 START = Verb(
-    start,
+    run_compose_start,
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("wait", "", "bool", "Wait for services to be running|healthy."),
@@ -239,22 +248,22 @@ START = Verb(
     ),
 )
 RESTART = Verb(
-    restart,
+    run_compose_restart,
     "[OPTIONS] [SERVICE...]",
     flags=(Flag("no-deps", "", "bool", "Don't restart dependent services"), TIMEOUT),
 )
 KILL = Verb(
-    kill,
+    run_compose_kill,
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("remove-orphans", "", "bool", "Remove containers for services not in the file"),
         Flag("signal", "s", "string", "SIGNAL to send to the container", default="SIGKILL"),
     ),
 )
-PAUSE = Verb(pause, "[SERVICE...]")
-UNPAUSE = Verb(unpause, "[SERVICE...]")
+PAUSE = Verb(run_compose_pause, "[SERVICE...]")
+UNPAUSE = Verb(run_compose_unpause, "[SERVICE...]")
 RM = Verb(
-    remove,
+    run_compose_rm,
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("all", "a", "bool", "Deprecated - no effect", hidden=True),

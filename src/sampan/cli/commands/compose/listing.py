@@ -1,20 +1,20 @@
-"""`images`, `ls` and `volumes`: what projects use, and which projects there are."""
+"""`images`, `ls` and `volumes`: the images and volumes of a project, and all projects."""
 
 from __future__ import annotations
 
 from functools import partial
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.selection import containers_of
+from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.compose.verb import Verb
-from sampan.cli.commands.volumes.listing import listing as make_volume_listing
+from sampan.cli.commands.volumes.listing import make_listing as make_volume_listing
 from sampan.cli.flags import Flag
-from sampan.cli.human import age, seconds_of, short_id, size3
+from sampan.cli.human import format_age, format_size, parse_seconds, shorten_id
 from sampan.cli.output import align
-from sampan.cli.references import familiar, split
+from sampan.cli.references import shorten_name, split_reference
 from sampan.compose.apply.parallel import gather
 from sampan.compose.model.labels import CONFIG_FILES, PROJECT, VOLUME
-from sampan.compose.plan.observe import container_of
+from sampan.compose.plan.observe import read_container
 from sampan.lib.jsontext import encode
 
 TYPE_CHECKING = False
@@ -31,11 +31,11 @@ GAP = 3
 NONE = "<none>"
 
 
-def _image_row(context: ComposeContext, container: ObservedContainer) -> dict[str, Any]:
+def _make_image_row(context: ComposeContext, container: ObservedContainer) -> dict[str, Any]:
     found = context.api.find_image(container.image) or {}
     tags = found.get("RepoTags") or []
     asked = context.api.inspect_container(container.id)["Config"]["Image"]
-    repository, tag = _name_of(asked, tags)
+    repository, tag = _split_image_name(asked, tags)
     variant = found.get("Variant") or ""
     platform = f"{found.get('Os', '')}/{found.get('Architecture', '')}"
     return {
@@ -50,44 +50,48 @@ def _image_row(context: ComposeContext, container: ObservedContainer) -> dict[st
     }
 
 
-def _name_of(asked: str, tags: list[str]) -> tuple[str, str]:
-    """Repository and tag: the name that the container was made with, if the image still has it."""
+def _split_image_name(asked: str, tags: list[str]) -> tuple[str, str]:
+    """Return repository and tag of the name a container was made with; for an id, of `tags[0]`."""
     if asked.startswith("sha256:"):
         asked = tags[0] if tags else ""
     if not asked:
         return NONE, NONE
-    name, label = split(asked)
-    return familiar(name), label or "latest"
+    name, label = split_reference(asked)
+    return shorten_name(name), label or "latest"
 
 
-def images(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    containers = containers_of(context, names, oneoff=True)
+def run_compose_images(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    containers = list_service_containers(context, names, oneoff=True)
     if flags.on("quiet"):
         for identity in dict.fromkeys(container.image for container in containers):
             context.say(identity.removeprefix("sha256:"))
         return 0
-    rows = gather([partial(_image_row, context, container) for container in containers])
+    rows = gather([partial(_make_image_row, context, container) for container in containers])
     if flags.text("format") == "json":
         context.cli.out(encode([{k: v for k, v in row.items() if k != "Created"} for row in rows]))
         return 0
     lines = [["CONTAINER", "REPOSITORY", "TAG", "PLATFORM", "IMAGE ID", "SIZE", "CREATED"]]
     for row in sorted(rows, key=lambda row: str(row["ContainerName"])):
-        made = seconds_of(row["Created"])
+        made = parse_seconds(row["Created"])
         cells = [row["ContainerName"], row["Repository"], row["Tag"], row["Platform"]]
-        cells += [short_id(row["ID"]), size3(row["Size"]), age(made) if made else "N/A"]
+        cells += [
+            shorten_id(row["ID"]),
+            format_size(row["Size"]),
+            format_age(made) if made else "N/A",
+        ]
         lines.append(cells)
     context.cli.out(align(lines, least=WIDTH, gap=GAP))
     return 0
 
 
-def _projects(containers: Iterable[ObservedContainer]) -> list[dict[str, str]]:
+def _list_projects(containers: Iterable[ObservedContainer]) -> list[dict[str, str]]:
     by_project: dict[str, list[ObservedContainer]] = {}
     for container in containers:
         by_project.setdefault(container.labels.get(PROJECT, ""), []).append(container)
     return [
         {
             "Name": name,
-            "Status": _status(members),
+            "Status": _count_states(members),
             "ConfigFiles": ",".join(
                 dict.fromkeys(member.labels.get(CONFIG_FILES, "") or "N/A" for member in members)
             ),
@@ -96,15 +100,15 @@ def _projects(containers: Iterable[ObservedContainer]) -> list[dict[str, str]]:
     ]
 
 
-def _status(members: list[ObservedContainer]) -> str:
-    """ "exited(1), running(2)"."""
+def _count_states(members: list[ObservedContainer]) -> str:
+    """Return a text such as "exited(1), running(2)"."""
     states = sorted(member.state for member in members)
     return ", ".join(f"{state}({states.count(state)})" for state in dict.fromkeys(states))
 
 
-def ls(context: ComposeContext, flags: Flags, _names: list[str]) -> int:
+def run_compose_ls(context: ComposeContext, flags: Flags, _names: list[str]) -> int:
     found = context.api.list_containers([PROJECT], all_states=flags.on("all"))
-    rows = _projects(map(container_of, found))
+    rows = _list_projects(map(read_container, found))
     for key, values in flags.filters().items():
         if key != "name":
             raise Exit(1, f"invalid filter '{key}'")
@@ -122,11 +126,11 @@ def ls(context: ComposeContext, flags: Flags, _names: list[str]) -> int:
     return 0
 
 
-def volumes(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_volumes(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     project = context.project_if_any()
     found = context.api.list_volumes([f"{PROJECT}={context.project_name()}"])
     if names:
-        containers = containers_of(context, names)
+        containers = list_service_containers(context, names)
         used = {name for container in containers for name in container.volumes}
         found = [item for item in found if item["Name"] in used]
     elif project is not None:
@@ -145,7 +149,7 @@ def volumes(context: ComposeContext, flags: Flags, names: list[str]) -> int:
 
 
 IMAGES = Verb(
-    images,
+    run_compose_images,
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("format", "", "string", "Format the output: table or json", default="table"),
@@ -153,7 +157,7 @@ IMAGES = Verb(
     ),
 )
 LS = Verb(
-    ls,
+    run_compose_ls,
     "[OPTIONS]",
     flags=(
         Flag("all", "a", "bool", "Show all stopped Compose projects"),
@@ -164,7 +168,7 @@ LS = Verb(
     most=0,
 )
 VOLUMES = Verb(
-    volumes,
+    run_compose_volumes,
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("format", "", "string", "Format output: table, json, or a template", default="table"),

@@ -1,16 +1,16 @@
-"""`logs`: what a project's containers have written, and with -f what they write, over restarts."""
+"""`logs`: the output of a project's containers; with -f also new output, across restarts."""
 
 from __future__ import annotations
 
 import sys
 
-from sampan.cli.commands.compose.foreground import GRACE_S, Reader, start_reader
-from sampan.cli.commands.compose.selection import containers_of
+from sampan.cli.commands.compose.foreground import GRACE_S, OutputThread, start_reader
+from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.client.errors import EngineError
-from sampan.compose.apply.logs import LogPrinter, logs_query
-from sampan.compose.apply.monitor import STARTED, Monitor, ends_for_good
+from sampan.compose.apply.logs import LogPrinter, make_logs_query
+from sampan.compose.apply.monitor import STARTED, ProjectMonitor, has_ended_for_good
 
 NOT_IMPLEMENTED = 501  # the logging driver keeps nothing here
 
@@ -19,20 +19,20 @@ if TYPE_CHECKING:
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.flags import Flags
     from sampan.compose.api import Query
-    from sampan.compose.apply.monitor import Happening
+    from sampan.compose.apply.monitor import ContainerChange
     from sampan.compose.plan.observe import ObservedContainer
 
 
 class Follower:
-    """The logs of some services; `run` returns when nothing runs any more."""
+    """A follower of services' logs; `run` returns when no container runs any more."""
 
     def __init__(self, context: ComposeContext, printer: LogPrinter, query: Query) -> None:
         self._context = context
         self._printer = printer
         self._query = query
-        self._monitor = Monitor(context.api, context.project_name())
+        self._monitor = ProjectMonitor(context.api, context.project_name())
         self._live: set[str] = set()
-        self._readers: dict[str, Reader] = {}
+        self._readers: dict[str, OutputThread] = {}
         self._ends: dict[str, str] = {}  # the next run's log begins there
 
     def run(self, containers: list[ObservedContainer], services: set[str]) -> None:
@@ -58,13 +58,13 @@ class Follower:
             if services and happening.service not in services:
                 continue
             if happening.kind == STARTED:
-                self._started(happening)
+                self._handle_start(happening)
                 continue
             self._ends[happening.container] = happening.moment
-            if ends_for_good(self._context.api, happening.container):
+            if has_ended_for_good(self._context.api, happening.container):
                 self._live.discard(happening.container)
 
-    def _started(self, happening: Happening) -> None:
+    def _handle_start(self, happening: ContainerChange) -> None:
         container = happening.container
         self._live.add(container)
         reader = self._readers.get(container)
@@ -78,10 +78,10 @@ class Follower:
         self._read(container, short, [*kept, ("since", ended)] if ended else kept)
 
 
-def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    from sampan.cli.commands.system.events import moment_text
+def run_compose_logs(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    from sampan.cli.commands.system.events import parse_time_flag
 
-    containers = containers_of(context, names)
+    containers = list_service_containers(context, names)
     if index := flags.number("index"):
         containers = [container for container in containers if container.number == index]
     coloured = context.colours(1) and not flags.on("no-color")
@@ -89,10 +89,10 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     printer = LogPrinter(sys.stdout, coloured=coloured, prefixed=prefixed)
     printer.register(container.short_name for container in containers)
     moments = {
-        name: moment_text(flags.text(name)) if flags.text(name) else ""
+        name: parse_time_flag(flags.text(name)) if flags.text(name) else ""
         for name in ("since", "until")
     }
-    query = logs_query(
+    query = make_logs_query(
         follow=flags.on("follow"),
         since=moments["since"],
         until=moments["until"],
@@ -116,7 +116,7 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
 
 
 LOGS = Verb(
-    run,
+    run_compose_logs,
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("follow", "f", "bool", "Follow log output"),

@@ -2,9 +2,9 @@
 
     sampan compose [-f FILE] [-p NAME] [--profile NAME] ... VERB ...
 
-Which verb lives in which module stands in `VERBS`; nothing but the verb asked for is imported.
-Exit statuses are Docker Compose's: 1 for what failed and for wrong words, a program's own status
-for `run`, `exec` and `up --exit-code-from`, 130 after an interrupt.
+`VERBS` names each verb's module; only the requested one is imported. Exit statuses are Docker
+Compose's: 1 for failures and wrong usage, the program's own status for `run`, `exec` and `up
+--exit-code-from`, 130 after an interrupt.
 """
 
 from __future__ import annotations
@@ -103,6 +103,7 @@ DRY_RUN = Flag("dry-run", "", "bool", "The same behind the verb", hidden=True)
 
 
 def load(name: str) -> Verb:
+    """Import a verb's module and return the verb."""
     module, _, attribute = VERBS[name][0].partition(":")
     path = f"sampan.cli.commands.compose.{module}"
     __import__(path)
@@ -110,8 +111,8 @@ def load(name: str) -> Verb:
     return verb
 
 
-def _help() -> str:
-    from sampan.cli.usage import flag_lines
+def _format_help() -> str:
+    from sampan.cli.usage import format_flag_lines
 
     width = max(map(len, VERBS)) + 1
     return "\n".join(
@@ -121,7 +122,7 @@ def _help() -> str:
             "Define and run multi-container applications",
             "",
             "Options:",
-            *flag_lines(GLOBAL_FLAGS),
+            *format_flag_lines(GLOBAL_FLAGS),
             "",
             "Commands:",
             *(f"  {name.ljust(width)} {summary}" for name, (_, summary) in sorted(VERBS.items())),
@@ -132,7 +133,7 @@ def _help() -> str:
     )
 
 
-def run(context: Context, _flags: Flags, words: list[str]) -> int:
+def run_compose(context: Context, _flags: Flags, words: list[str]) -> int:
     gc.set_threshold(COLLECT_AFTER)
     if (
         signal.getsignal(signal.SIGINT) is signal.SIG_IGN
@@ -162,7 +163,7 @@ def _dispatch(context: Context, given: Flags, rest: list[str]) -> int:
     if rest[:1] == ["help"]:
         rest = [*rest[1:2], "--help"] if rest[1:] else []
     if not rest or given.on("help") or rest[0] == "--help":
-        context.out(_help())
+        context.out(_format_help())
         return 0
     name = ALIASES.get(rest[0], rest[0])
     if name not in VERBS:
@@ -188,7 +189,7 @@ def _dispatch(context: Context, given: Flags, rest: list[str]) -> int:
 
 
 COMPOSE = Command(
-    run,
+    run_compose,
     "[OPTIONS] COMMAND",
     most=None,
     raw=True,

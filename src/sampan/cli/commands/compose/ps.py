@@ -1,19 +1,19 @@
-"""`ps`: a project's containers, in all formats of Docker Compose."""
+"""`ps` and `port`: a project's containers in Docker Compose's formats, and their ports."""
 
 from __future__ import annotations
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.selection import check_services, one_container
+from sampan.cli.commands.compose.selection import check_services, find_running_container
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.commands.containers.listing import (
-    command_text,
     count_local_volumes,
-    mounts_text,
-    networks_text,
-    ports_text,
+    format_command,
+    format_mounts,
+    format_networks,
+    format_ports,
 )
 from sampan.cli.flags import Flag
-from sampan.cli.human import age, label_text, local_time, short_id, size3
+from sampan.cli.human import format_age, format_labels, format_local_time, format_size, shorten_id
 from sampan.cli.output import Listing
 from sampan.compose.model.labels import ONEOFF, PROJECT, SERVICE
 from sampan.errors import InvalidArgument
@@ -31,16 +31,16 @@ FIELDS = ("Name", "Image", "Command", "Service", "RunningFor", "Status", "Ports"
 STATES = ("paused", "restarting", "removing", "running", "dead", "created", "exited")
 
 
-def _label(item: Item, name: str) -> str:
+def _get_label(item: Item, name: str) -> str:
     return str((item.get("Labels") or {}).get(name, ""))
 
 
-def _name(item: Item) -> str:
+def _get_name(item: Item) -> str:
     names = [str(name).removeprefix("/") for name in item.get("Names") or ()]
     return next((name for name in names if "/" not in name), "")
 
 
-def publishers(item: Item) -> list[dict[str, object]]:
+def list_publishers(item: Item) -> list[dict[str, object]]:
     return [
         {
             "URL": port.get("IP", ""),
@@ -55,8 +55,8 @@ def publishers(item: Item) -> list[dict[str, object]]:
     ]
 
 
-def exit_code(item: Item) -> int:
-    """From the status text: "Exited (137) 2 seconds ago"."""
+def parse_exit_code(item: Item) -> int:
+    """Return the code in a status text such as "Exited (137) 2 seconds ago", else 0."""
     text = str(item.get("Status", ""))
     if not text.startswith("Exited ("):
         return 0
@@ -64,7 +64,7 @@ def exit_code(item: Item) -> int:
     return int(number) if number.lstrip("-").isdecimal() else 0
 
 
-def health(item: Item) -> str:
+def parse_health(item: Item) -> str:
     text = str(item.get("Status", ""))
     for word, name in (
         ("(healthy)", "healthy"),
@@ -76,34 +76,34 @@ def health(item: Item) -> str:
     return ""
 
 
-def listing(*, full: bool) -> Listing:
-    """Columns in the order in which their JSON has them."""
+def make_listing(*, full: bool) -> Listing:
+    """Return the listing of containers, with its columns in the order of their JSON."""
     columns: dict[str, Any] = {
-        "Command": ("COMMAND", lambda item: command_text(item, full=full)),
-        "CreatedAt": ("CREATED AT", lambda item: local_time(item["Created"])),
-        "ExitCode": ("EXIT CODE", exit_code),
-        "Health": ("HEALTH", health),
-        "ID": ("CONTAINER ID", lambda item: item["Id"] if full else short_id(item["Id"])),
+        "Command": ("COMMAND", lambda item: format_command(item, full=full)),
+        "CreatedAt": ("CREATED AT", lambda item: format_local_time(item["Created"])),
+        "ExitCode": ("EXIT CODE", parse_exit_code),
+        "Health": ("HEALTH", parse_health),
+        "ID": ("CONTAINER ID", lambda item: item["Id"] if full else shorten_id(item["Id"])),
         "Image": ("IMAGE", lambda item: item.get("Image", "")),
-        "Labels": ("LABELS", lambda item: label_text(item.get("Labels"))),
+        "Labels": ("LABELS", lambda item: format_labels(item.get("Labels"))),
         "LocalVolumes": ("LOCAL VOLUMES", count_local_volumes),
-        "Mounts": ("MOUNTS", lambda item: mounts_text(item, full=full)),
-        "Name": ("NAME", _name),
-        "Names": ("NAMES", _name),
-        "Networks": ("NETWORKS", networks_text),
-        "Ports": ("PORTS", lambda item: ports_text(item.get("Ports") or [])),
-        "Project": ("PROJECT", lambda item: _label(item, PROJECT)),
-        "Publishers": ("PUBLISHERS", publishers),
-        "RunningFor": ("CREATED", lambda item: age(item["Created"])),
-        "Service": ("SERVICE", lambda item: _label(item, SERVICE)),
-        "Size": ("SIZE", lambda item: size3(item.get("SizeRw") or 0)),
+        "Mounts": ("MOUNTS", lambda item: format_mounts(item, full=full)),
+        "Name": ("NAME", _get_name),
+        "Names": ("NAMES", _get_name),
+        "Networks": ("NETWORKS", format_networks),
+        "Ports": ("PORTS", lambda item: format_ports(item.get("Ports") or [])),
+        "Project": ("PROJECT", lambda item: _get_label(item, PROJECT)),
+        "Publishers": ("PUBLISHERS", list_publishers),
+        "RunningFor": ("CREATED", lambda item: format_age(item["Created"])),
+        "Service": ("SERVICE", lambda item: _get_label(item, SERVICE)),
+        "Size": ("SIZE", lambda item: format_size(item.get("SizeRw") or 0)),
         "State": ("STATE", lambda item: item.get("State", "")),
         "Status": ("STATUS", lambda item: item.get("Status", "")),
     }
     return Listing("*formatter.ContainerContext", columns, FIELDS)
 
 
-def _statuses(flags: Flags) -> list[str]:
+def _read_statuses(flags: Flags) -> list[str]:
     wanted = flags.items("status")
     if text := flags.text("filter"):
         key, equals, value = text.partition("=")
@@ -118,8 +118,8 @@ def _statuses(flags: Flags) -> list[str]:
     return wanted
 
 
-def _items(context: ComposeContext, flags: Flags, names: list[str]) -> list[Item]:
-    wanted = _statuses(flags)
+def _list_items(context: ComposeContext, flags: Flags, names: list[str]) -> list[Item]:
+    wanted = _read_statuses(flags)
     check_services(context, names)
     project = context.project_if_any()
     every = flags.on("all") or bool(wanted)
@@ -128,31 +128,31 @@ def _items(context: ComposeContext, flags: Flags, names: list[str]) -> list[Item
         labels.append(f"{ONEOFF}=False")
     items = context.api.list_containers(labels, all_states=every)
     if names:
-        items = [item for item in items if _label(item, SERVICE) in names]
+        items = [item for item in items if _get_label(item, SERVICE) in names]
     elif project is not None and not flags.on("orphans"):
-        items = [item for item in items if _label(item, SERVICE) in project.services]
+        items = [item for item in items if _get_label(item, SERVICE) in project.services]
     if wanted:
         items = [item for item in items if item.get("State") in wanted]
-    return sorted(items, key=_name)
+    return sorted(items, key=_get_name)
 
 
-def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    items = _items(context, flags, names)
+def run_compose_ps(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    items = _list_items(context, flags, names)
     if flags.on("quiet"):
         for item in items:
             context.say(item["Id"])
         return 0
     if flags.on("services"):
-        for service in dict.fromkeys(_label(item, SERVICE) for item in items):
+        for service in dict.fromkeys(_get_label(item, SERVICE) for item in items):
             context.say(service)
         return 0
     format_text = flags.text("format") or context.cli.config.text("psFormat")
-    context.cli.out(listing(full=flags.on("no-trunc")).text(items, format_text))
+    context.cli.out(make_listing(full=flags.on("no-trunc")).text(items, format_text))
     return 0
 
 
 PS = Verb(
-    run,
+    run_compose_ps,
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("all", "a", "bool", "Show all stopped containers (including run command's)"),
@@ -167,12 +167,12 @@ PS = Verb(
 )
 
 
-def show_port(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_port(context: ComposeContext, flags: Flags, words: list[str]) -> int:
     service, text = words
     if not text.isdecimal() or int(text) > 65535:
         raise Exit(1, f'strconv.ParseUint: parsing "{text}": invalid syntax')
     protocol = flags.text("protocol").lower()
-    container = one_container(context, service, flags.number("index"))
+    container = find_running_container(context, service, flags.number("index"))
     ports = context.api.inspect_container(container.id)["NetworkSettings"]["Ports"] or {}
     bindings = ports.get(f"{text}/{protocol}")
     if not bindings:
@@ -187,7 +187,7 @@ def show_port(context: ComposeContext, flags: Flags, words: list[str]) -> int:
 
 
 PORT = Verb(
-    show_port,
+    run_compose_port,
     "[OPTIONS] SERVICE PRIVATE_PORT",
     flags=(
         Flag("index", "", "int", "Index of the container if service has multiple replicas"),

@@ -7,22 +7,22 @@ import sys
 
 from sampan.cli.attachment import Detached, stay_attached
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.convergence import converge, wanted
-from sampan.cli.commands.compose.display import Quiet
+from sampan.cli.commands.compose.convergence import converge, read_up_options
+from sampan.cli.commands.compose.display import QuietProgress
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
-from sampan.compose.apply.conditions import Waiting
-from sampan.compose.apply.create_inputs import Surroundings
+from sampan.compose.apply.conditions import ConditionWaiter
+from sampan.compose.apply.create_inputs import CreateInputs
 from sampan.compose.apply.injection import inject
 from sampan.compose.apply.oneoff import (
     SLUG_BYTES,
     OneOff,
-    changed_service,
-    container_name,
-    oneoff_body,
+    apply_choices,
+    make_oneoff_body,
+    name_oneoff_container,
 )
-from sampan.compose.apply.references import hash_of, resolved
-from sampan.compose.apply.translate import image_name
+from sampan.compose.apply.references import hash_resolved_service, resolve_references
+from sampan.compose.apply.translate import name_image
 from sampan.compose.load.selection import NoSuchService
 from sampan.compose.plan.observe import observe_images
 from sampan.lib.records import replace
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from sampan.compose.apply.apply import Apply
 
 
-def _environment(context: ComposeContext, flags: Flags) -> dict[str, str | None]:
+def _read_environment(context: ComposeContext, flags: Flags) -> dict[str, str | None]:
     found: dict[str, str | None] = {}
     files = flags.items("env-from-file")
     if files:
@@ -51,8 +51,8 @@ def _environment(context: ComposeContext, flags: Flags) -> dict[str, str | None]
     return found
 
 
-def _gets_terminal(flags: Flags) -> bool:
-    """As the flags say, else when we have one ourselves. Raises Exit."""
+def _wants_terminal(flags: Flags) -> bool:
+    """Return whether to allocate a terminal: by the flags, else if we have one. Raises Exit."""
     if flags.given("tty") and flags.given("no-tty"):
         raise Exit(1, "--tty and --no-TTY can't be used together")
     if not (flags.given("tty") or flags.given("no-tty")):
@@ -63,12 +63,12 @@ def _gets_terminal(flags: Flags) -> bool:
     return wanted
 
 
-def _choices(context: ComposeContext, flags: Flags, words: list[str]) -> OneOff:
+def _read_choices(context: ComposeContext, flags: Flags, words: list[str]) -> OneOff:
     detached = flags.on("detach")
     return OneOff(
         command=words,
         entrypoint=flags.text("entrypoint") if flags.given("entrypoint") else None,
-        environment=_environment(context, flags),
+        environment=_read_environment(context, flags),
         labels=flags.mapping("label"),
         volumes=flags.items("volume"),
         ports=flags.items("publish"),
@@ -77,7 +77,7 @@ def _choices(context: ComposeContext, flags: Flags, words: list[str]) -> OneOff:
         workdir=flags.text("workdir"),
         cap_add=flags.items("cap-add"),
         cap_drop=flags.items("cap-drop"),
-        tty=not detached and _gets_terminal(flags),
+        tty=not detached and _wants_terminal(flags),
         stdin=flags.on("interactive"),
         remove=flags.on("rm"),
         name=flags.text("name"),
@@ -97,39 +97,39 @@ class OneOffRun:
             raise NoSuchService(name)
         service = self._project.services[name]
         base = str(self._project.working_dir)
-        self._service = changed_service(service, choices, base)
+        self._service = apply_choices(service, choices, base)
 
     def _prepare(self) -> Apply:
-        """Images, networks, volumes and dependencies; waits for their conditions."""
+        """Bring up images, networks, volumes and dependencies, and wait for their conditions."""
         name = self._service.name
-        choices = wanted(self._context, self._flags, [])
+        choices = read_up_options(self._context, self._flags, [])
         choices = replace(choices, plan=replace(choices.plan, untouched=frozenset({name})))
         project = replace(self._project, services={**self._project.services, name: self._service})
-        shown = Quiet() if self._flags.on("quiet") else self._context.display("Creating")
+        shown = QuietProgress() if self._flags.on("quiet") else self._context.display("Creating")
         with shown as display:
             apply = converge(self._context, project, display, choices, self._flags)
             if not self._flags.on("no-deps"):
-                waiting = Waiting(self._context.api, display)
+                waiting = ConditionWaiter(self._context.api, display)
                 waiting.dependencies(name, self._service.depends_on, apply.containers.members())
         return apply
 
     def create(self) -> str:
-        """The new container's id."""
+        """Bring up the service's dependencies, create the container, and return its id."""
         apply = self._prepare()
         slug = os.urandom(SLUG_BYTES).hex()
-        name = self._choices.name or container_name(self._project, self._service, slug)
-        reference = image_name(self._project, self._service)
+        name = self._choices.name or name_oneoff_container(self._project, self._service, slug)
+        reference = name_image(self._project, self._service)
         image = observe_images(self._context.api, [reference]).get(reference)
-        service = resolved(self._service, apply.containers.ids())
-        around = Surroundings(
+        service = resolve_references(self._service, apply.containers.ids())
+        around = CreateInputs(
             slug=slug,
             name=name,
-            config_hash=hash_of(service),
+            config_hash=hash_resolved_service(service),
             image=image.id if image else "",
             links=apply.containers.names(),
             aliases=self._choices.use_aliases,
         )
-        body = oneoff_body(self._project, service, self._choices, around)
+        body = make_oneoff_body(self._project, service, self._choices, around)
         answer = self._context.api.create_container(name, service.platform, body)
         for warning in answer.get("Warnings") or ():
             self._context.warn(warning)
@@ -138,7 +138,7 @@ class OneOffRun:
         return container
 
     def attached(self, container: str) -> int:
-        """Starts it with our streams; its exit status."""
+        """Start the container with our streams attached, and return its exit status."""
         client = self._context.cli.client
         try:
             return stay_attached(
@@ -154,14 +154,14 @@ class OneOffRun:
             return 0
 
 
-def run(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_run(context: ComposeContext, flags: Flags, words: list[str]) -> int:
     name, *command = words
     if flags.on("service-ports") and flags.items("publish"):
         raise Exit(1, "--service-ports and --publish are incompatible")
     if context.dry_run:
         context.say(f"create   container {name}: a one-off container is asked for")
         return 2
-    choices = _choices(context, flags, command)
+    choices = _read_choices(context, flags, command)
     one = OneOffRun(context, flags, name, choices)
     container = one.create()
     if flags.on("detach"):
@@ -172,7 +172,7 @@ def run(context: ComposeContext, flags: Flags, words: list[str]) -> int:
 
 
 RUN = Verb(
-    run,
+    run_compose_run,
     "[OPTIONS] SERVICE [COMMAND] [ARGS...]",
     flags=(
         Flag("build", "", "bool", "Build image before starting container"),

@@ -1,10 +1,10 @@
-"""Finding the containers that a verb is about."""
+"""The containers that a verb acts on."""
 
 from __future__ import annotations
 
 from sampan.cli.command import Exit
-from sampan.compose.load.selection import NoSuchService, with_selected_services
-from sampan.compose.plan.from_labels import labelled_project
+from sampan.compose.load.selection import NoSuchService, select_services
+from sampan.compose.plan.from_labels import read_project_from_labels
 from sampan.compose.plan.observe import list_containers
 
 TYPE_CHECKING = False
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def check_services(context: ComposeContext, names: Sequence[str]) -> None:
-    """Raises NoSuchService for one that isn't in the files."""
+    """Raise NoSuchService for a name that isn't in the project's files."""
     project = context.project_if_any()
     if project is None:
         return
@@ -27,27 +27,27 @@ def check_services(context: ComposeContext, names: Sequence[str]) -> None:
             raise NoSuchService(name)
 
 
-def known_project(context: ComposeContext, names: Sequence[str] = ()) -> Project:
-    """As the files say, else the labels; of these services and those that they need.
+def load_known_project(context: ComposeContext, names: Sequence[str] = ()) -> Project:
+    """Return the project from its files, else from its containers' labels.
 
-    Raises NoSuchService.
+    It has the named services and their dependencies. Raises NoSuchService.
     """
     project = context.project_if_any(names)
     if project is not None:
         return project
     name = context.project_name()
-    project = labelled_project(name, list_containers(context.api, name))
-    return with_selected_services(project, names)
+    project = read_project_from_labels(name, list_containers(context.api, name))
+    return select_services(project, names)
 
 
-def containers_of(
+def list_service_containers(
     context: ComposeContext,
     names: Sequence[str] = (),
     *,
     all_states: bool = True,
     oneoff: bool = False,
 ) -> list[ObservedContainer]:
-    """The project's containers, or those of the services named. Raises NoSuchService."""
+    """Return the project's containers, or those of the named services. Raises NoSuchService."""
     check_services(context, names)
     project = context.project_if_any()
     found = list_containers(
@@ -60,8 +60,10 @@ def containers_of(
     return [container for container in found if container.service in project.services]
 
 
-def one_container(context: ComposeContext, service: str, index: int) -> ObservedContainer:
-    """The service's container of that number, or its first, `run`'s last. Raises Exit."""
+def find_running_container(context: ComposeContext, service: str, index: int) -> ObservedContainer:
+    """Return the service's running container `index`; for 0 its first, one-offs last. Raises
+    Exit.
+    """
     found = list_containers(context.api, context.project_name(), all_states=False, oneoff=True)
     mine = [container for container in found if container.service == service]
     if index:

@@ -1,14 +1,14 @@
-"""`top` and `wait`."""
+"""`top`, `stats` and `wait`: processes, resource usage and exits of a project's containers."""
 
 from __future__ import annotations
 
 from functools import partial
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.selection import containers_of
+from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.commands.containers.stats import STATS as CONTAINER_STATS
-from sampan.cli.commands.containers.stats import listing
+from sampan.cli.commands.containers.stats import make_listing
 from sampan.cli.flags import Flag, parse
 from sampan.cli.output import align
 from sampan.compose.apply.parallel import gather
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 GAP = 2
 
 
-def top(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
-    containers = containers_of(context, names, all_states=False, oneoff=True)
+def run_compose_top(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
+    containers = list_service_containers(context, names, all_states=False, oneoff=True)
     found = gather([partial(context.api.top, container.id) for container in containers])
     titles: list[str] = []
     for answer in found:
@@ -37,9 +37,9 @@ def top(context: ComposeContext, _flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def wait(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    """The exit status is that of the container that ended last."""
-    containers = containers_of(context, names)
+def run_compose_wait(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    """Wait for the services' containers, and return the exit status of the last one listed."""
+    containers = list_service_containers(context, names)
     if not containers:
         raise Exit(1, f'no containers for project "{context.project_name()}"')
     codes = gather([partial(context.api.wait_container, each.id) for each in containers])
@@ -54,21 +54,21 @@ def wait(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     return status
 
 
-TOP = Verb(top, "[SERVICES...]")
+TOP = Verb(run_compose_top, "[SERVICES...]")
 WAIT = Verb(
-    wait,
+    run_compose_wait,
     "SERVICE [SERVICE...] [OPTIONS]",
     flags=(Flag("down-project", "", "bool", "Drops project when the first container stops"),),
     least=1,
 )
 
 
-def show_stats(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    containers = containers_of(context, names, all_states=flags.on("all"))
+def run_compose_stats(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    containers = list_service_containers(context, names, all_states=flags.on("all"))
     if not containers:
         if names:
             raise Exit(1, f'no containers for service "{names[0]}"')
-        context.cli.out(listing(full=False).text([], flags.text("format")))
+        context.cli.out(make_listing(full=False).text([], flags.text("format")))
         return 0
     words = [f"--{name}" for name in ("no-stream", "no-trunc") if flags.on(name)]
     words += ["--format", flags.text("format")] if flags.text("format") else []
@@ -77,7 +77,7 @@ def show_stats(context: ComposeContext, flags: Flags, names: list[str]) -> int:
 
 
 STATS = Verb(
-    show_stats,
+    run_compose_stats,
     "[OPTIONS] [SERVICE]",
     flags=CONTAINER_STATS.flags,
 )

@@ -9,9 +9,9 @@ from sampan.cli.commands.compose.image_provider import CliImages, read_progress
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.commands.images.transfer import request_push
 from sampan.cli.flags import Flag
-from sampan.cli.references import split
+from sampan.cli.references import split_reference
 from sampan.compose.apply.parallel import gather
-from sampan.compose.apply.progress import Reporter
+from sampan.compose.apply.progress import StepReporter
 from sampan.errors import SampanError
 
 TYPE_CHECKING = False
@@ -19,23 +19,23 @@ if TYPE_CHECKING:
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.commands.compose.display import Display
     from sampan.cli.flags import Flags
-    from sampan.compose.model.model import Service
+    from sampan.compose.model.model import ComposeService
 
 MUST_BUILD = "WARNING: Some service image(s) must be built from source by running:"
 POLICIES = frozenset({"", "missing", "always"})
 
 
-def pull(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_pull(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     policy = flags.text("policy")
     if policy not in POLICIES:
         raise Exit(1, f'invalid --policy "{policy}": must be "missing" or "always"')
     project = context.project(names, needed=flags.on("include-deps"), complete=False)
     with context.display("Pulling") as display:
         images = CliImages(context, project, display, quiet=flags.on("quiet"))
-        wanted: dict[str, Service] = {}
+        wanted: dict[str, ComposeService] = {}
         for service in project.services.values():
-            reporter = Reporter(display, service.name, near=True)
-            if why := _skipped(context, flags, service):
+            reporter = StepReporter(display, service.name, near=True)
+            if why := _explain_skip(context, flags, service):
                 reporter.done(f"Skipped {why}".strip())
             elif service.image in wanted:
                 other = wanted[service.image].name
@@ -55,8 +55,8 @@ def pull(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def _skipped(context: ComposeContext, flags: Flags, service: Service) -> str:
-    """Why it isn't pulled; empty when it is."""
+def _explain_skip(context: ComposeContext, flags: Flags, service: ComposeService) -> str:
+    """Return why the service's image isn't pulled, or "" if it is."""
     if not service.image:
         return "- No image to be pulled"
     if service.pull_policy in {"never", "build"}:
@@ -64,21 +64,23 @@ def _skipped(context: ComposeContext, flags: Flags, service: Service) -> str:
     if service.build is not None and flags.on("ignore-buildable"):
         return "- Image can be built"
     missing = (flags.text("policy") or service.pull_policy) in {"missing", "if_not_present"}
-    moves = image_tag(service.image) == "latest"  # what it names changes: it's renewed all the same
+    moves = (
+        get_image_tag(service.image) == "latest"
+    )  # what it names changes: it's renewed all the same
     if missing and not moves and context.api.find_image(service.image):
         return "- Image is already present locally"
     return ""
 
 
-def image_tag(image: str) -> str:
-    """Empty for one that is named by its digest."""
+def get_image_tag(image: str) -> str:
+    """Return the tag, "latest" by default, or "" for an image that is named by digest."""
     if "@" in image:
         return ""
     return image.rpartition("/")[2].partition(":")[2] or "latest"
 
 
 def _pull(
-    images: CliImages, service: Service, flags: Flags, failures: dict[str, SampanError]
+    images: CliImages, service: ComposeService, flags: Flags, failures: dict[str, SampanError]
 ) -> None:
     """Pull the service's image; if it can be built instead, put a failure into `failures`."""
     try:
@@ -90,24 +92,24 @@ def _pull(
             raise
 
 
-def push(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     project = context.project(names, needed=flags.on("include-deps"), complete=False)
     with context.display("Pushing") as display:
         calls = []
         for service in project.services.values():
             if service.build is None or not service.image:
-                Reporter(display, service.name, near=True).done("Skipped")
+                StepReporter(display, service.name, near=True).done("Skipped")
             elif not context.dry_run:
                 calls.append(partial(_push, context, display, service, flags))
         gather(calls, context.parallel)
     return 0
 
 
-def _push(context: ComposeContext, display: Display, service: Service, flags: Flags) -> None:
-    reporter = Reporter(display, service.name, near=True)
+def _push(context: ComposeContext, display: Display, service: ComposeService, flags: Flags) -> None:
+    reporter = StepReporter(display, service.name, near=True)
     reporter.working("Pushing")
     try:
-        name, label = split(service.image)
+        name, label = split_reference(service.image)
         list(read_progress(context, request_push(context.cli, name, label or "latest")))
     except SampanError as error:
         reporter.failed(detail=error.message)
@@ -118,7 +120,7 @@ def _push(context: ComposeContext, display: Display, service: Service, flags: Fl
 
 
 PULL = Verb(
-    pull,
+    run_compose_pull,
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("ignore-buildable", "", "bool", "Ignore images that can be built"),
@@ -131,7 +133,7 @@ PULL = Verb(
     ),
 )
 PUSH = Verb(
-    push,
+    run_compose_push,
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("ignore-push-failures", "", "bool", "Ignore images with push failures"),

@@ -1,4 +1,4 @@
-"""`up` and `create`: converge, then stay in the foreground, wait, or leave."""
+"""`up`, `create` and `scale`: converge, then stay in the foreground, wait, or return."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ from sampan.cli.command import Exit
 from sampan.cli.commands.compose.convergence import (
     SHARED_FLAGS,
     converge,
-    counts,
-    scaled_project,
-    show_foreseen,
-    wanted,
+    load_scaled_project,
+    parse_counts,
+    print_dry_run,
+    read_up_options,
 )
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
 from sampan.compose.plan.convergence import wait_running
-from sampan.compose.plan.ordering import scaled
+from sampan.compose.plan.ordering import scale_services
 from sampan.errors import Unsupported
 from sampan.lib.records import replace
 
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.flags import Flags
     from sampan.compose.model.model import Project
-    from sampan.compose.plan.convergence import Wanted
+    from sampan.compose.plan.convergence import UpOptions
 
 ABORTS = ("abort-on-container-exit", "abort-on-container-failure", "exit-code-from")
 
 
-def _check(flags: Flags) -> None:
+def _check_flags(flags: Flags) -> None:
     if flags.on("menu"):
         raise Unsupported("up --menu is not supported: --watch watches, Ctrl-C stops")
     detached = flags.on("detach") or flags.on("wait")
@@ -48,13 +48,13 @@ def _check(flags: Flags) -> None:
         raise Exit(1, "--detach and --watch cannot be combined")
 
 
-def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    _check(flags)
-    choices = wanted(context, flags, names)
+def run_compose_up(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    _check_flags(flags)
+    choices = read_up_options(context, flags, names)
     if flags.on("always-recreate-deps") and flags.on("no-recreate"):
         raise Exit(1, "--always-recreate-deps and --no-recreate are incompatible")
     needed = not flags.on("no-deps")
-    project = scaled_project(context, flags, names, needed=needed)
+    project = load_scaled_project(context, flags, names, needed=needed)
     chosen = flags.text("exit-code-from")
     if chosen and chosen not in project.services:
         raise Exit(1, f"no such service: {chosen}")
@@ -63,15 +63,17 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     if not project.services and not context.flags.on("all-resources"):
         raise Exit(1, "no service selected")
     if context.dry_run:
-        return show_foreseen(context, project, choices)
+        return print_dry_run(context, project, choices)
     if flags.on("detach") or flags.on("wait") or flags.on("no-start"):
-        return _in_background(context, flags, project, choices)
+        return _converge_detached(context, flags, project, choices)
     from sampan.cli.commands.compose.foreground import Foreground
 
     return Foreground(context, flags, project, choices, names).run()
 
 
-def _in_background(context: ComposeContext, flags: Flags, project: Project, choices: Wanted) -> int:
+def _converge_detached(
+    context: ComposeContext, flags: Flags, project: Project, choices: UpOptions
+) -> int:
     with context.display() as display:
         apply = converge(context, project, display, choices, flags)
         if flags.on("wait"):
@@ -83,17 +85,17 @@ def _in_background(context: ComposeContext, flags: Flags, project: Project, choi
     return 0
 
 
-def create(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    choices = wanted(context, flags, names)
+def run_compose_create(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+    choices = read_up_options(context, flags, names)
     choices = replace(choices, plan=replace(choices.plan, start=False))
-    project = scaled_project(context, flags, names)
+    project = load_scaled_project(context, flags, names)
     if context.dry_run:
-        return show_foreseen(context, project, choices)
-    return _in_background(context, flags, project, choices)
+        return print_dry_run(context, project, choices)
+    return _converge_detached(context, flags, project, choices)
 
 
 UP = Verb(
-    run,
+    run_compose_up,
     "[OPTIONS] [SERVICE...]",
     flags=(
         *SHARED_FLAGS,
@@ -158,31 +160,31 @@ UP = Verb(
 )
 
 CREATE = Verb(
-    create,
+    run_compose_create,
     "[OPTIONS] [SERVICE...]",
     flags=SHARED_FLAGS,
 )
 
 
-def scale(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_scale(context: ComposeContext, flags: Flags, words: list[str]) -> int:
     try:
-        numbers = counts(words)
+        numbers = parse_counts(words)
     except Exit as error:
         wrong = next(word for word in words if not word.partition("=")[2].isdecimal())
         raise Exit(1, f"invalid scale specifier: {wrong}") from error
     names = list(numbers)
     project = context.project(names, needed=not flags.on("no-deps"))
-    project = scaled(project, numbers)
-    choices = wanted(context, flags, names)
+    project = scale_services(project, numbers)
+    choices = read_up_options(context, flags, names)
     if context.dry_run:
-        return show_foreseen(context, project, choices)
+        return print_dry_run(context, project, choices)
     with context.display("Scaling") as display:
         converge(context, project, display, choices, flags)
     return 0
 
 
 SCALE = Verb(
-    scale,
+    run_compose_scale,
     "[SERVICE=REPLICAS...]",
     flags=(Flag("no-deps", "", "bool", "Don't start linked services"),),
     least=1,

@@ -1,4 +1,4 @@
-"""What a verb of `compose` is: like a `Command`, but with the project's options at hand."""
+"""The description of a `compose` verb: like a `Command`, but with the project's options."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Verb:
-    """`run` gets the compose context, the verb's flags and its arguments."""
+    """One verb of `compose`; `run` gets the compose context, the flags and the arguments."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class Verb:
         self.interspersed = interspersed
 
     def count_complaint(self, count: int) -> str:
-        """Why so many arguments don't fit; empty when they do."""
+        """Return the message for a wrong number of arguments, or "" if `count` is right."""
         if count < self.least:
             return f"requires at least {self.least} arg(s), only received {count}"
         if self.most is not None and count > self.most:
@@ -41,9 +41,9 @@ class Verb:
         return ""
 
     def help(self, name: str, summary: str) -> str:
-        from sampan.cli.usage import flag_lines
+        from sampan.cli.usage import format_flag_lines
 
         parts = [f"Usage:  {PROGRAM} compose {name} {self.usage}".rstrip(), "", summary]
         if any(not flag.hidden for flag in self.flags):
-            parts += ["", "Options:", *flag_lines(self.flags)]
+            parts += ["", "Options:", *format_flag_lines(self.flags)]
         return "\n".join(parts) + "\n"

@@ -1,4 +1,4 @@
-"""`version`: of the Docker Compose whose behaviour this is."""
+"""`version`: the version of Docker Compose that this program behaves like."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def run(context: ComposeContext, flags: Flags, _words: list[str]) -> int:
+def run_compose_version(context: ComposeContext, flags: Flags, _words: list[str]) -> int:
     if flags.on("short"):
         context.say(COMPOSE_VERSION)
     elif flags.text("format") == "json":
@@ -30,7 +30,7 @@ def run(context: ComposeContext, flags: Flags, _words: list[str]) -> int:
 
 
 VERSION = Verb(
-    run,
+    run_compose_version,
     "[OPTIONS]",
     flags=(
         Flag("format", "f", "string", "Format the output: pretty or json", default="pretty"),

@@ -1,4 +1,4 @@
-"""`watch`: what changes here goes into the containers, or makes them new."""
+"""`watch`: copies changed files into the containers, or rebuilds them."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from pathlib import Path
 from sampan.cli.commands.compose.convergence import (
     SHARED_FLAGS,
     converge,
-    wanted,
+    read_up_options,
 )
-from sampan.cli.commands.compose.display import Quiet
+from sampan.cli.commands.compose.display import QuietProgress
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag, Flags
 from sampan.client.api import encode_filters
 from sampan.compose.apply.hooks import run_hooks
-from sampan.compose.apply.lifecycle import Lifecycle
-from sampan.compose.apply.watch_rules import SYNCS, reactions, rules_of
+from sampan.compose.apply.lifecycle import ContainerVerbs
+from sampan.compose.apply.watch_rules import SYNCS, list_rules, plan_reactions
 from sampan.compose.model.labels import PROJECT
 from sampan.compose.plan.images import ImageChoice
 from sampan.compose.plan.observe import list_containers
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from sampan.cli.commands.compose.context import ComposeContext
-    from sampan.compose.apply.watch_rules import Reaction, Rule
+    from sampan.compose.apply.watch_rules import ServiceWatchRule, WatchReaction
     from sampan.compose.model.model import Project
     from sampan.compose.plan.observe import ObservedContainer
 
@@ -44,8 +44,8 @@ class CantWatch(SampanError):
         super().__init__(f"watch {error.filename}: {error.strerror}")
 
 
-def ignore_texts(project: Project) -> dict[str, str]:
-    """Each service's .dockerignore."""
+def read_ignore_files(project: Project) -> dict[str, str]:
+    """Return the text of each service's .dockerignore."""
     found = {}
     for service in project.services.values():
         if service.build is None:
@@ -57,7 +57,7 @@ def ignore_texts(project: Project) -> dict[str, str]:
 
 
 class Watcher:
-    """Reacts to changes until interrupted."""
+    """A watcher of the files that `develop.watch` names."""
 
     def __init__(
         self, context: ComposeContext, project: Project, *, quiet: bool = False, prune: bool = True
@@ -66,19 +66,19 @@ class Watcher:
         self._project = project
         self._quiet = quiet
         self._prune = prune
-        self._rules = rules_of(project, ignore_texts(project))
+        self._rules = list_rules(project, read_ignore_files(project))
         self._tree: TreeWatch | None = None
 
     def begin(self) -> None:
-        """What changes from now on will be reacted to. Raises CantWatch."""
+        """Begin to record changes, for `run` to react to. Raises CantWatch."""
         roots = list(dict.fromkeys(rule.root for rule in self._rules))
         try:
-            self._tree = TreeWatch(roots, self._skip)
+            self._tree = TreeWatch(roots, self._is_ignored)
         except OSError as error:
             raise CantWatch(error) from error
 
     def run(self) -> None:
-        """Until interrupted, after `begin`. Raises CantWatch."""
+        """React to changes until interrupted; call `begin` first. Raises CantWatch."""
         assert self._tree is not None
         try:
             with self._tree as tree:
@@ -88,19 +88,19 @@ class Watcher:
                     changed = tree.read(None)
                     while more := tree.read(QUIET_S):
                         changed |= more
-                    self._react(reactions(self._rules, changed))
+                    self._react(plan_reactions(self._rules, changed))
                     self._context.debug(f"batch complete: count[{len(changed)}]")
         except OSError as error:
             raise CantWatch(error) from error
 
     def run_beside(self) -> None:
-        """For `up --watch`, in a thread of its own beside the logs: a failure is told."""
+        """Call `run` and print its failure instead of raising it, for `up --watch`'s thread."""
         try:
             self.run()
         except SampanError as error:
             self._context.err(f"{error.message}\n")
 
-    def _skip(self, path: Path) -> bool:
+    def _is_ignored(self, path: Path) -> bool:
         return all(rule.ignored(path) for rule in self._rules)
 
     def _say(self, text: str) -> None:
@@ -115,28 +115,28 @@ class Watcher:
                     f"{OLDER_SYNC} is DEPRECATED, please use the official `initial_sync` attribute"
                 )
             if (rule.rule.initial_sync or older) and rule.rule.action in SYNCS:
-                files = {path: rule.target(path) for path in _files(rule)}
-                self._sync(rule.service, self._containers(rule.service), files)
+                files = {path: rule.target(path) for path in _list_files(rule)}
+                self._sync(rule.service, self._list_containers(rule.service), files)
 
-    def _containers(self, service: str) -> list[ObservedContainer]:
+    def _list_containers(self, service: str) -> list[ObservedContainer]:
         found = list_containers(self._context.api, self._project.name, all_states=False)
         return [container for container in found if container.service == service]
 
-    def _react(self, found: Mapping[str, Reaction]) -> None:
-        """A failure is told; watching goes on."""
+    def _react(self, found: Mapping[str, WatchReaction]) -> None:
+        """Carry out each service's reaction; print failures and go on."""
         for service, reaction in found.items():
             try:
                 self._react_for(service, reaction)
             except SampanError as error:
                 self._context.err(f"{error.message}\n")
 
-    def _react_for(self, service: str, reaction: Reaction) -> None:
+    def _react_for(self, service: str, reaction: WatchReaction) -> None:
         if reaction.rebuild:
             self._say(f'Rebuilding service(s) ["{service}"] after changes were detected...')
             self._rebuild(service)
             self._say(f'service(s) ["{service}"] successfully built')
             return
-        containers = self._containers(service)
+        containers = self._list_containers(service)
         if reaction.sync:
             count = len(reaction.sync)
             self._say(f'Syncing service "{service}" after {count} changes were detected')
@@ -151,7 +151,7 @@ class Watcher:
                 lambda found, line: self._context.say(f"{names[found]} ->  | {line}"),
             )
         if reaction.restart:
-            verbs = Lifecycle(self._context.api, Quiet(), self._project)
+            verbs = ContainerVerbs(self._context.api, QuietProgress(), self._project)
             for container in containers:
                 verbs.restart(container)
             self._say(f'service(s) ["{service}"] restarted')
@@ -159,9 +159,10 @@ class Watcher:
     def _sync(
         self, service: str, containers: list[ObservedContainer], files: Mapping[Path, str]
     ) -> None:
+        """Copy the files into the containers, and remove there those that are gone here."""
         there = {path: target for path, target in files.items() if os.path.lexists(path)}
         gone = [target for path, target in files.items() if path not in there]
-        archive = b"".join(_packed(there)) if there else b""
+        archive = b"".join(_pack_files(there)) if there else b""
         for container in containers:
             if gone:
                 body = {"Cmd": [*REMOVE, *gone], "AttachStdout": True, "AttachStderr": True}
@@ -170,7 +171,7 @@ class Watcher:
                 self._context.api.put_archive(container.id, "/", archive)
 
     def _rebuild(self, service: str) -> None:
-        choices = wanted(self._context, Flags(SHARED_FLAGS), [service])
+        choices = read_up_options(self._context, Flags(SHARED_FLAGS), [service])
         choices = replace(
             choices,
             images=ImageChoice(build=True),
@@ -183,19 +184,19 @@ class Watcher:
             self._remove_dangling()
 
     def _remove_dangling(self) -> None:
-        """Images of the project that a newer build took the name of; those in use stay."""
+        """Remove the project's unused images whose names a newer build has taken."""
         filters = {"dangling": ["true"], "label": [f"{PROJECT}={self._project.name}"]}
         self._context.cli.client.post("/images/prune", encode_filters(filters))
 
 
-def _files(rule: Rule) -> list[Path]:
+def _list_files(rule: ServiceWatchRule) -> list[Path]:
     root = rule.root
     if not root.is_dir():
         return [root] if root.exists() else []
     return [path for path in sorted(root.rglob("*")) if rule.holds(path) and not path.is_dir()]
 
 
-def _packed(files: Mapping[Path, str]) -> Iterator[bytes]:
+def _pack_files(files: Mapping[Path, str]) -> Iterator[bytes]:
     from sampan.cli.tarwriter import END, Packer
 
     packer = Packer(owner=(0, 0))
@@ -205,12 +206,12 @@ def _packed(files: Mapping[Path, str]) -> Iterator[bytes]:
     yield END
 
 
-def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_watch(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     project = context.project(names)
     watcher = Watcher(context, project, quiet=flags.on("quiet"), prune=flags.on("prune"))
     if not flags.on("no-up"):
         choices = replace(
-            wanted(context, Flags(SHARED_FLAGS), names), images=ImageChoice(build=True)
+            read_up_options(context, Flags(SHARED_FLAGS), names), images=ImageChoice(build=True)
         )
         with context.display() as display:
             converge(context, project, display, choices, Flags(()))
@@ -220,7 +221,7 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
 
 
 WATCH = Verb(
-    run,
+    run_compose_watch,
     "[SERVICE...]",
     flags=(
         Flag("no-up", "", "bool", "Do not build & start services before watching"),

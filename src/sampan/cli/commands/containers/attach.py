@@ -6,7 +6,7 @@ import sys
 
 from sampan.cli.attachment import Detached, ExitWait, stay_attached
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.containers.lifecycle import path
+from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.flags import Flag
 from sampan.client.exchange import quote
 
@@ -28,11 +28,11 @@ def _check_running(inspected: dict[str, Any]) -> None:
         raise Exit(1, "You cannot attach to a restarting container, wait until it is running")
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_attach(context: Context, flags: Flags, names: list[str]) -> int:
     client = context.client
     name = names[0]
     waiting = ExitWait(client, name, condition="")
-    inspected = client.get(path(name, "/json"))
+    inspected = client.get(container_path(name, "/json"))
     _check_running(inspected)
     tty = bool(inspected["Config"]["Tty"])
     stdin = bool(inspected["Config"]["OpenStdin"]) and not flags.on("no-stdin")
@@ -44,7 +44,7 @@ def run(context: Context, flags: Flags, names: list[str]) -> int:
             quote(name.removeprefix("/")),
             ("stderr", "stdin", "stdout") if stdin else ("stderr", "stdout"),
             # It may have ended before the attach was in place: then nothing would ever come.
-            lambda _waiting: _check_running(client.get(path(name, "/json"))),
+            lambda _waiting: _check_running(client.get(container_path(name, "/json"))),
             tty=tty,
             signals=flags.on("sig-proxy") and not tty,
             waiting=waiting,
@@ -57,7 +57,7 @@ def run(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 ATTACH = Command(
-    run,
+    run_attach,
     "[OPTIONS] CONTAINER",
     flags=(
         Flag("detach-keys", "", "string", "Override the key sequence for detaching a container"),

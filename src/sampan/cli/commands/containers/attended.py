@@ -1,7 +1,7 @@
-"""`run` in one request, to an engine that offers it: see server/routers/attended.py.
+"""`run` in one request, `POST /sampan/run`, which only Sampan's engine offers.
 
-Until the container runs, news come one by one (`hear`); then our standard streams are joined to its
-own (`stay`), and the last news is its exit status.
+The engine first sends JSON messages: the container is created, then started. Our standard streams
+are then joined to the container's, and a last message brings its exit status.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ from __future__ import annotations
 import sys
 
 from sampan.cli import signals
-from sampan.cli.attachment import Session
-from sampan.cli.streams import HEADER_SIZE, Demultiplexer
+from sampan.cli.attachment import AttachSession
+from sampan.cli.streams import HEADER_SIZE, FrameWriter
 from sampan.client.api import Hijacked
 from sampan.client.errors import ConnectFailed, EngineError
 from sampan.errors import SampanError
@@ -26,8 +26,8 @@ NEWS = 4  # the stream of the engine's own words
 CHUNK = 65536
 
 
-class _Frames(Demultiplexer):
-    """Output, and the news at its end."""
+class _Frames(FrameWriter):
+    """A demultiplexer that keeps the engine's last message apart from the output."""
 
     __slots__ = ("last",)
 
@@ -42,40 +42,42 @@ class _Frames(Demultiplexer):
             super()._deliver(part)
 
 
-class AttendedRun:
+class SingleRequestRun:
+    """The client's end of a `POST /sampan/run` connection."""
+
     def __init__(self, client: Client, hijacked: Hijacked) -> None:
         self._client = client
         self._stream = hijacked.stream
         self._data = hijacked.early
 
     def hear(self) -> dict[str, Any]:
-        """The next news. Raises EngineError when the container couldn't be started."""
-        self._await(HEADER_SIZE)
+        """Return the engine's next message. Raises EngineError if the container can't start."""
+        self._fill_buffer(HEADER_SIZE)
         size = HEADER_SIZE + int.from_bytes(self._data[4:HEADER_SIZE], "big")
-        self._await(size)
+        self._fill_buffer(size)
         news, self._data = self._data[HEADER_SIZE:size], self._data[size:]
         told: dict[str, Any] = decode(news)
         if error := told.get("Error"):
             raise EngineError(error["Status"], error["Message"])
         return told
 
-    def _await(self, size: int) -> None:
+    def _fill_buffer(self, size: int) -> None:
         while len(self._data) < size:
             try:
                 more = self._stream.recv(CHUNK)
             except OSError as error:
                 raise ConnectFailed("reading the response", error) from error
             if not more:
-                raise _broken()
+                raise _make_eof_error()
             self._data += more
 
     def forward_signals(self, container: str) -> None:
         signals.forward_to(self._client, container)
 
     def stay(self, container: str, *, tty: bool, stdin: bool, detach_keys: str) -> int:
-        """The exit status. Raises Detached."""
+        """Copy the streams until the container ends; return its exit status. Raises Detached."""
         frames = _Frames()
-        session = Session(
+        session = AttachSession(
             Hijacked(self._stream, self._data, ""),
             tty=tty,
             stdin=stdin,
@@ -86,7 +88,7 @@ class AttendedRun:
             signals.follow_window(self._client, f"/containers/{container}/resize")
         session.run()
         if not frames.last:
-            raise _broken()
+            raise _make_eof_error()
         told = decode(frames.last)
         if failure := (told.get("Error") or {}).get("Message"):
             raise SampanError(f"Error waiting for container: {failure}")
@@ -96,5 +98,5 @@ class AttendedRun:
         self._stream.close()
 
 
-def _broken() -> ConnectFailed:
+def _make_eof_error() -> ConnectFailed:
     return ConnectFailed("the daemon closed the connection", "unexpected EOF")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
-from sampan.cli.references import split
+from sampan.cli.references import split_reference
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def run(context: Context, flags: Flags, words: list[str]) -> int:
+def run_commit(context: Context, flags: Flags, words: list[str]) -> int:
     query = [
         ("author", flags.text("author")),
         ("comment", flags.text("message")),
@@ -22,7 +22,7 @@ def run(context: Context, flags: Flags, words: list[str]) -> int:
     if flags.on("no-pause") or not flags.on("pause"):
         query.append(("pause", "0"))
     if len(words) > 1:
-        name, label = split(words[1])
+        name, label = split_reference(words[1])
         if ":" in label:
             raise Exit(1, "cannot use digest reference")
         query += [("repo", name), ("tag", label or "latest")]
@@ -31,7 +31,7 @@ def run(context: Context, flags: Flags, words: list[str]) -> int:
 
 
 COMMIT = Command(
-    run,
+    run_commit,
     "[OPTIONS] CONTAINER [REPOSITORY[:TAG]]",
     flags=(
         Flag("author", "a", "string", 'Author (e.g., "Ada <ada@example.com>")'),

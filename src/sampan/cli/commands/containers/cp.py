@@ -9,15 +9,15 @@ import sys
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.cp_paths import (
     ContainerPath,
-    Source,
-    Target,
-    local_source,
-    local_target,
-    plan,
-    renamed,
+    CopySource,
+    CopyTarget,
+    plan_copy,
+    rename_root,
     split_spec,
+    stat_local_source,
+    stat_local_target,
 )
-from sampan.cli.commands.containers.lifecycle import path as api_path
+from sampan.cli.commands.containers.lifecycle import container_path as api_path
 from sampan.cli.flags import Flag
 from sampan.client.errors import EngineError
 
@@ -45,7 +45,7 @@ class _Reading:
 
 
 def _stat(context: Context, container: str, path: str) -> ContainerPath | None:
-    """None when nothing can be said of it: the copy itself says why."""
+    """Return the engine's description of a path in a container, or None if it fails."""
     try:
         response = context.client.call(
             "HEAD", api_path(container, "/archive"), query=[("path", path)]
@@ -56,20 +56,22 @@ def _stat(context: Context, container: str, path: str) -> ContainerPath | None:
     return ContainerPath(response)
 
 
-def _resolved(path: str, link_target: str) -> str:
+def _resolve_link(path: str, link_target: str) -> str:
     if link_target.startswith("/"):
         return link_target
     return posixpath.normpath(posixpath.join(posixpath.dirname(path), link_target))
 
 
-def _from_container(context: Context, flags: Flags, container: str, inside: str, local: str) -> int:
+def _copy_from_container(
+    context: Context, flags: Flags, container: str, inside: str, local: str
+) -> int:
     path, rename = inside, ""
     if flags.on("follow-link"):
         found = _stat(context, container, path)
         if found is not None and found.link_target:
             rename = posixpath.basename(path.rstrip("/"))
-            path = _resolved(path, found.link_target)
-    target = None if local == "-" else local_target(local)
+            path = _resolve_link(path, found.link_target)
+    target = None if local == "-" else stat_local_target(local)
     query = [("path", path)]
     response = context.client.call("GET", api_path(container, "/archive"), query=query)
     if target is None:
@@ -77,16 +79,18 @@ def _from_container(context: Context, flags: Flags, container: str, inside: str,
 
         save_body(response, "")
         return 0
-    source = Source(path, is_directory=ContainerPath(response).is_directory)
+    source = CopySource(path, is_directory=ContainerPath(response).is_directory)
     if rename and target.is_directory:
-        target = Target(f"{target.path.rstrip('/')}/{rename}", exists=False, is_directory=False)
+        target = CopyTarget(f"{target.path.rstrip('/')}/{rename}", exists=False, is_directory=False)
     _unpack(response, source, target, keep_owner=flags.on("archive"))
     _report(context, flags, local)
     return 0
 
 
-def _unpack(response: Response, source: Source, target: Target, *, keep_owner: bool) -> None:
-    """Puts the archive beneath the target's folder and nowhere else, whatever is in it."""
+def _unpack(
+    response: Response, source: CopySource, target: CopyTarget, *, keep_owner: bool
+) -> None:
+    """Unpack the archive below the target's folder; no member can lead outside it."""
     from pathlib import Path
 
     import msgspec
@@ -94,7 +98,7 @@ def _unpack(response: Response, source: Source, target: Target, *, keep_owner: b
     from sampan.lib.tarstream import Kind, TarReader
     from sampan.store.extractor import Extractor
 
-    folder, name = plan(source, target)
+    folder, name = plan_copy(source, target)
     owner = None if keep_owner else (os.getuid(), os.getgid())
     reader = TarReader(_Reading(response))
     with Extractor(Path(folder), layer=False, owner=owner, keep_directories=True) as extractor:
@@ -102,17 +106,17 @@ def _unpack(response: Response, source: Source, target: Target, *, keep_owner: b
             if name:
                 link = entry.link
                 if entry.kind is Kind.HARD_LINK:
-                    link = renamed(link, source.base, name)
+                    link = rename_root(link, source.base, name)
                 entry = msgspec.structs.replace(
-                    entry, name=renamed(entry.name, source.base, name), link=link
+                    entry, name=rename_root(entry.name, source.base, name), link=link
                 )
             extractor.add(entry, reader)
         reader.drain()
         extractor.finish()
 
 
-def _pack(source: Source, name: str, *, follow: bool) -> Iterator[bytes]:
-    """The local source as an archive whose root is called `name` ("" keeps its own name)."""
+def _pack(source: CopySource, name: str, *, follow: bool) -> Iterator[bytes]:
+    """Yield the local source as a tar archive whose root is `name` ("" keeps its own name)."""
     from sampan.cli.tarwriter import END, Packer
 
     packer = Packer()
@@ -126,19 +130,21 @@ def _pack(source: Source, name: str, *, follow: bool) -> Iterator[bytes]:
     yield END
 
 
-def _container_target(context: Context, container: str, path: str) -> Target:
+def _find_container_target(context: Context, container: str, path: str) -> CopyTarget:
     found = _stat(context, container, path)
     if found is not None and found.link_target:
-        path = _resolved(path.rstrip("/"), found.link_target)
+        path = _resolve_link(path.rstrip("/"), found.link_target)
         found = _stat(context, container, path)
-    return Target(
+    return CopyTarget(
         path, exists=found is not None, is_directory=found is not None and found.is_directory
     )
 
 
-def _to_container(context: Context, flags: Flags, local: str, container: str, inside: str) -> int:
-    source = None if local == "-" else local_source(local, follow=flags.on("follow-link"))
-    target = _container_target(context, container, inside)
+def _copy_to_container(
+    context: Context, flags: Flags, local: str, container: str, inside: str
+) -> int:
+    source = None if local == "-" else stat_local_source(local, follow=flags.on("follow-link"))
+    target = _find_container_target(context, container, inside)
     if source is None:
         if not target.is_directory:
             raise Exit(1, f'destination "{container}:{inside}" must be a directory')
@@ -146,7 +152,7 @@ def _to_container(context: Context, flags: Flags, local: str, container: str, in
 
         folder, body = target.path, pieces(sys.stdin.buffer)
     else:
-        folder, name = plan(source, target)
+        folder, name = plan_copy(source, target)
         body = _pack(source, name, follow=flags.on("follow-link"))
     query = [("noOverwriteDirNonDir", "true"), ("path", folder)]
     if flags.on("archive"):
@@ -168,7 +174,7 @@ def _report(context: Context, flags: Flags, target: str) -> None:
         context.err(f"Successfully copied to {target}\n")
 
 
-def run(context: Context, flags: Flags, words: list[str]) -> int:
+def run_cp(context: Context, flags: Flags, words: list[str]) -> int:
     source, target = words
     if not source or not target:
         raise Exit(1, "source or destination can not be empty")
@@ -177,14 +183,14 @@ def run(context: Context, flags: Flags, words: list[str]) -> int:
     if from_container and to_container:
         raise Exit(1, "copying between containers is not supported")
     if from_container:
-        return _from_container(context, flags, from_container, from_path, target)
+        return _copy_from_container(context, flags, from_container, from_path, target)
     if to_container:
-        return _to_container(context, flags, source, to_container, to_path)
+        return _copy_to_container(context, flags, source, to_container, to_path)
     raise Exit(1, "must specify at least one container source")
 
 
 CP = Command(
-    run,
+    run_cp,
     "[OPTIONS] CONTAINER:SRC_PATH DEST_PATH|-\n"
     "\tsampan cp [OPTIONS] SRC_PATH|- CONTAINER:DEST_PATH",
     flags=(

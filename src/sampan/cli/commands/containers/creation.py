@@ -1,4 +1,4 @@
-"""Creating a container for `run` and `create`: pull policy, cidfile, warnings."""
+"""The creation of a container for `run` and `create`: pull policy, cidfile, API socket."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import os
 import sys
 
 from sampan.cli.command import PROGRAM, Exit
-from sampan.cli.references import BadReference, familiar, join, split
+from sampan.cli.references import BadReference, join_reference, shorten_name, split_reference
 from sampan.client.errors import EngineError
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.jsontext import encode
@@ -25,8 +25,8 @@ SOCKET = "/var/run/docker.sock"
 _FOLDER = "run/secrets/docker"
 
 
-def bad_flags(context: Context, error: SampanError) -> Exit:
-    """Flags that don't go together end `run` and `create` with 125."""
+def make_usage_error(context: Context, error: SampanError) -> Exit:
+    """Return the Exit with status 125 for flags that contradict each other."""
     return Exit(
         BAD_FLAGS_STATUS,
         f"{PROGRAM}: {error.message}\n\n"
@@ -34,16 +34,16 @@ def bad_flags(context: Context, error: SampanError) -> Exit:
     )
 
 
-def body_of(context: Context, flags: Flags, words: list[str]) -> dict[str, object]:
-    """Raises Exit(125)."""
-    from sampan.cli.runflags.body import create_body
+def make_create_body(context: Context, flags: Flags, words: list[str]) -> dict[str, object]:
+    """Return the create request for the flags, image and command. Raises Exit(125)."""
+    from sampan.cli.runflags.body import make_body
 
     try:
         _check_policy(flags.text("pull"))
         proxies = context.config.proxy_variables(context.client.endpoint.address)
-        return create_body(flags, words, proxies)
+        return make_body(flags, words, proxies)
     except InvalidArgument as error:
-        raise bad_flags(context, error) from error
+        raise make_usage_error(context, error) from error
 
 
 def _check_policy(policy: str) -> None:
@@ -55,7 +55,7 @@ def _check_policy(policy: str) -> None:
 
 
 class CidFile:
-    """The file that gets the container's id; gone again when there is no container."""
+    """The file that gets the container's id; it is removed again if no container is created."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -79,7 +79,7 @@ class CidFile:
             self._file = None
 
     def discard(self) -> None:
-        """Removes the file when nothing was written."""
+        """Remove the file if no id was written."""
         if self._file is not None:
             self._file.close()
             os.unlink(self._path)
@@ -89,48 +89,51 @@ def _pull(context: Context, image: str, platform: str, *, quiet: bool) -> None:
     from sampan.cli.commands.images.transfer import request_pull
     from sampan.cli.progress import show_progress
 
-    name, label = split(image)
+    name, label = split_reference(image)
     response = request_pull(context, name, label or "latest", platform)
     show_progress(context.client.objects(response), None if quiet else sys.stderr)
 
 
-def _checked_reference(image: str) -> tuple[str, str] | None:
-    """Canonical name and tag; None for an image id. Raises SampanError."""
+def _parse_image(image: str) -> tuple[str, str] | None:
+    """Return an image's canonical name and tag, or None for an id. Raises BadReference."""
     if image.startswith("sha256:"):
         return None
     try:
-        return split(image)
+        return split_reference(image)
     except BadReference as error:
         if "64-byte" in str(error):
             return None
         raise
 
 
-def create(
+def create_container(
     context: Context,
     flags: Flags,
     body: dict[str, object],
     image: str,
     post: Callable[[list[tuple[str, str]]], Any] | None = None,
 ) -> str:
-    """The new container's id. `post` asks for it in another way, with the same query."""
-    reference = _checked_reference(image)
+    """Create the container, pulling its image if the policy says so, and return its id.
+
+    `post` replaces the create request; it gets the same query.
+    """
+    reference = _parse_image(image)
     cidfile = CidFile(flags.text("cidfile"))
     logins = b""
     if flags.on("use-api-socket"):
         logins = lend_socket(context, body)
     try:
         post = post or (lambda query: context.client.post("/containers/create", query, body))
-        container = _create(context, flags, post, image, reference)
+        container = _create_or_pull(context, flags, post, image, reference)
         if logins:
-            bring_logins(context, container, logins)
+            copy_logins(context, container, logins)
         cidfile.write(container)
     finally:
         cidfile.discard()
     return container
 
 
-def _create(
+def _create_or_pull(
     context: Context,
     flags: Flags,
     post: Callable[[list[tuple[str, str]]], Any],
@@ -149,7 +152,7 @@ def _create(
             raise
         name, label = reference
         if not quiet:
-            wanted = join(familiar(name), label or "latest")
+            wanted = join_reference(shorten_name(name), label or "latest")
             context.err(f"Unable to find image '{wanted}' locally\n")
         _pull(context, image, platform, quiet=quiet)
         answer = post(query)
@@ -159,7 +162,10 @@ def _create(
 
 
 def lend_socket(context: Context, body: dict[str, Any]) -> bytes:
-    """Changes the request; returns the file of logins for the container, b"" for none."""
+    """Add the engine's socket to the request; return a config.json with the user's logins.
+
+    Returns b"" if there are no logins, or if the user sets DOCKER_CONFIG for the container.
+    """
     host = body["HostConfig"]
     mount = {"Type": "bind", "Source": SOCKET, "Target": SOCKET}
     host["Mounts"] = [*(host.get("Mounts") or ()), mount]
@@ -172,11 +178,11 @@ def lend_socket(context: Context, body: dict[str, Any]) -> bytes:
     if not auths:
         return b""
     body["Env"] = [*variables, f"DOCKER_CONFIG=/{_FOLDER}"]
-    return encode({"auths": {key: _store(auth) for key, auth in auths.items()}}).encode()
+    return encode({"auths": {key: _encode_login(auth) for key, auth in auths.items()}}).encode()
 
 
-def _store(auth: dict[str, str]) -> dict[str, str]:
-    """As the configuration file has it."""
+def _encode_login(auth: dict[str, str]) -> dict[str, str]:
+    """Return credentials as an entry of config.json's `auths`."""
     import binascii
 
     pair = f"{auth.get('username', '')}:{auth.get('password', '')}".encode()
@@ -186,10 +192,10 @@ def _store(auth: dict[str, str]) -> dict[str, str]:
     return found
 
 
-def bring_logins(context: Context, container: str, file: bytes) -> None:
-    from sampan.cli.tarwriter import END, bytes_member
+def copy_logins(context: Context, container: str, file: bytes) -> None:
+    from sampan.cli.tarwriter import END, pack_bytes
 
-    data = b"".join([*bytes_member(f"{_FOLDER}/config.json", file), END])
+    data = b"".join([*pack_bytes(f"{_FOLDER}/config.json", file), END])
     context.client.call(
         "PUT",
         f"/containers/{container}/archive",

@@ -5,9 +5,9 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.containers.lifecycle import path
+from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.flags import Flag
-from sampan.cli.runflags.checks import env as check_env
+from sampan.cli.runflags.checks import parse_env as check_env
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -15,75 +15,75 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def _environment(flags: Flags) -> list[str] | None:
+def _read_environment(flags: Flags) -> list[str] | None:
     if not flags.items("env-file"):
         return flags.items("env") or None
-    from sampan.cli.runflags.keyvalues import environment
+    from sampan.cli.runflags.keyvalues import read_environment
 
-    return environment(flags.items("env-file"), flags.items("env")) or None
+    return read_environment(flags.items("env-file"), flags.items("env")) or None
 
 
-def _console(flags: Flags) -> dict[str, object]:
+def _get_console_size(flags: Flags) -> dict[str, object]:
     if not flags.on("tty"):
         return {}
-    from sampan.cli.terminal import size
+    from sampan.cli.terminal import get_size
 
-    return {"ConsoleSize": list(size(1))}
+    return {"ConsoleSize": list(get_size(1))}
 
 
-def _request(flags: Flags, command: list[str], keys: str) -> dict[str, object]:
+def _make_request(flags: Flags, command: list[str], keys: str) -> dict[str, object]:
     detach = flags.on("detach")
     return {
         "User": flags.text("user"),
         "Privileged": flags.on("privileged"),
         "Tty": flags.on("tty"),
-        **_console(flags),
+        **_get_console_size(flags),
         "AttachStdin": flags.on("interactive") and not detach,
         "AttachStderr": not detach,
         "AttachStdout": not detach,
         "Detach": detach,
         "DetachKeys": keys,
-        "Env": _environment(flags),
+        "Env": _read_environment(flags),
         "WorkingDir": flags.text("workdir"),
         "Cmd": command,
     }
 
 
-def _attached(context: Context, flags: Flags, process: str, keys: str) -> int:
-    from sampan.cli.attachment import Detached, Session
+def _start_attached(context: Context, flags: Flags, process: str, keys: str) -> int:
+    from sampan.cli.attachment import AttachSession, Detached
 
     tty = flags.on("tty")
-    start = {"Detach": False, "Tty": tty, **_console(flags)}
+    start = {"Detach": False, "Tty": tty, **_get_console_size(flags)}
     hijacked = context.client.hijack(f"/exec/{process}/start", body=start)
     if tty and sys.stdout.isatty():
         from sampan.cli.signals import follow_window
 
         follow_window(context.client, f"/exec/{process}/resize")
     try:
-        Session(hijacked, tty=tty, stdin=flags.on("interactive"), detach_keys=keys).run()
+        AttachSession(hijacked, tty=tty, stdin=flags.on("interactive"), detach_keys=keys).run()
     except Detached:
         context.err("read escape sequence\n")
         return 1
     return int(context.client.get(f"/exec/{process}/json")["ExitCode"] or 0)
 
 
-def run(context: Context, flags: Flags, words: list[str]) -> int:
+def run_exec(context: Context, flags: Flags, words: list[str]) -> int:
     name, *command = words
     keys = flags.text("detach-keys") or context.config.text("detachKeys")
-    request = _request(flags, command, keys)
+    request = _make_request(flags, command, keys)
     # Asked first, so that a container that isn't there is named before anything about the terminal.
-    context.client.get(path(name, "/json"))
+    context.client.get(container_path(name, "/json"))
     if request["AttachStdin"] and request["Tty"] and not sys.stdin.isatty():
         raise Exit(1, "the input device is not a TTY")
-    process = context.client.post(path(name, "/exec"), body=request)["Id"]
+    process = context.client.post(container_path(name, "/exec"), body=request)["Id"]
     if flags.on("detach"):
         context.client.post(f"/exec/{process}/start", body={"Detach": True, "Tty": flags.on("tty")})
         return 0
-    return _attached(context, flags, process, keys)
+    return _start_attached(context, flags, process, keys)
 
 
 EXEC = Command(
-    run,
+    run_exec,
     "[OPTIONS] CONTAINER COMMAND [ARG...]",
     flags=(
         Flag("detach", "d", "bool", "Detached mode: run command in the background"),

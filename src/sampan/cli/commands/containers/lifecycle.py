@@ -16,11 +16,12 @@ if TYPE_CHECKING:
 NAMES = "[OPTIONS] CONTAINER [CONTAINER...]"
 
 
-def path(name: str, act: str = "") -> str:
+def container_path(name: str, act: str = "") -> str:
+    """Return the API path of a container, followed by `act`, such as "/stop"."""
     return f"/containers/{quote(name.removeprefix('/'))}{act}"
 
 
-def _signal_and_timeout(flags: Flags) -> list[tuple[str, str]]:
+def _make_stop_query(flags: Flags) -> list[tuple[str, str]]:
     query = []
     if signal := flags.text("signal"):
         query.append(("signal", signal))
@@ -28,40 +29,46 @@ def _signal_and_timeout(flags: Flags) -> list[tuple[str, str]]:
     return query + [("t", str(flags.number(spelling))) for spelling in given]
 
 
-def stop(context: Context, flags: Flags, names: list[str]) -> int:
-    query = _signal_and_timeout(flags)
+def run_stop(context: Context, flags: Flags, names: list[str]) -> int:
+    query = _make_stop_query(flags)
     return for_each(
         context,
         names,
-        lambda name: context.client.post(path(name, "/stop"), query),
+        lambda name: context.client.post(container_path(name, "/stop"), query),
         together=True,
     )
 
 
-def restart(context: Context, flags: Flags, names: list[str]) -> int:
-    query = _signal_and_timeout(flags)
+def run_restart(context: Context, flags: Flags, names: list[str]) -> int:
+    query = _make_stop_query(flags)
     return for_each(
         context,
         names,
-        lambda name: context.client.post(path(name, "/restart"), query),
+        lambda name: context.client.post(container_path(name, "/restart"), query),
         together=True,
     )
 
 
-def kill(context: Context, flags: Flags, names: list[str]) -> int:
+def run_kill(context: Context, flags: Flags, names: list[str]) -> int:
     query = [("signal", flags.text("signal"))] if flags.text("signal") else []
-    return for_each(context, names, lambda name: context.client.post(path(name, "/kill"), query))
+    return for_each(
+        context, names, lambda name: context.client.post(container_path(name, "/kill"), query)
+    )
 
 
-def pause(context: Context, _flags: Flags, names: list[str]) -> int:
-    return for_each(context, names, lambda name: context.client.post(path(name, "/pause")))
+def run_pause(context: Context, _flags: Flags, names: list[str]) -> int:
+    return for_each(
+        context, names, lambda name: context.client.post(container_path(name, "/pause"))
+    )
 
 
-def unpause(context: Context, _flags: Flags, names: list[str]) -> int:
-    return for_each(context, names, lambda name: context.client.post(path(name, "/unpause")))
+def run_unpause(context: Context, _flags: Flags, names: list[str]) -> int:
+    return for_each(
+        context, names, lambda name: context.client.post(container_path(name, "/unpause"))
+    )
 
 
-def remove(context: Context, flags: Flags, names: list[str]) -> int:
+def run_rm(context: Context, flags: Flags, names: list[str]) -> int:
     force = flags.on("force")
     query = [
         (parameter, "1")
@@ -71,7 +78,7 @@ def remove(context: Context, flags: Flags, names: list[str]) -> int:
     status = 0
     for name in names:
         try:
-            context.client.delete(path(name), query)
+            context.client.delete(container_path(name), query)
         except EngineError as error:
             context.err(error.message + "\n")
             if not (force and error.status == 404):
@@ -81,19 +88,19 @@ def remove(context: Context, flags: Flags, names: list[str]) -> int:
     return status
 
 
-def rename(context: Context, _flags: Flags, names: list[str]) -> int:
+def run_rename(context: Context, _flags: Flags, names: list[str]) -> int:
     old, new = names
     try:
-        context.client.post(path(old, "/rename"), [("name", new)])
+        context.client.post(container_path(old, "/rename"), [("name", new)])
     except EngineError as error:
         context.err(f"{error.message}\nError: failed to rename container named {old}\n")
         return 1
     return 0
 
 
-def wait(context: Context, _flags: Flags, names: list[str]) -> int:
+def run_wait(context: Context, _flags: Flags, names: list[str]) -> int:
     def until_stopped(name: str) -> str:
-        return str(context.client.post(path(name, "/wait"))["StatusCode"])
+        return str(context.client.post(container_path(name, "/wait"))["StatusCode"])
 
     return for_each(context, names, until_stopped)
 
@@ -104,19 +111,19 @@ _TIMEOUT = (
     Flag("time", "", "int", "Old spelling of --timeout", hidden=True),
 )
 
-STOP = Command(stop, NAMES, flags=_TIMEOUT, least=1, most=None)
-RESTART = Command(restart, NAMES, flags=_TIMEOUT, least=1, most=None)
+STOP = Command(run_stop, NAMES, flags=_TIMEOUT, least=1, most=None)
+RESTART = Command(run_restart, NAMES, flags=_TIMEOUT, least=1, most=None)
 KILL = Command(
-    kill,
+    run_kill,
     NAMES,
     flags=(Flag("signal", "s", "string", "Signal to send to the container"),),
     least=1,
     most=None,
 )
-PAUSE = Command(pause, "CONTAINER [CONTAINER...]", least=1, most=None)
-UNPAUSE = Command(unpause, "CONTAINER [CONTAINER...]", least=1, most=None)
+PAUSE = Command(run_pause, "CONTAINER [CONTAINER...]", least=1, most=None)
+UNPAUSE = Command(run_unpause, "CONTAINER [CONTAINER...]", least=1, most=None)
 RM = Command(
-    remove,
+    run_rm,
     NAMES,
     flags=(
         Flag("force", "f", "bool", "Force the removal of a running container (uses SIGKILL)"),
@@ -126,5 +133,5 @@ RM = Command(
     least=1,
     most=None,
 )
-RENAME = Command(rename, "CONTAINER NEW_NAME", least=2, most=2)
-WAIT = Command(wait, "CONTAINER [CONTAINER...]", least=1, most=None)
+RENAME = Command(run_rename, "CONTAINER NEW_NAME", least=2, most=2)
+WAIT = Command(run_wait, "CONTAINER [CONTAINER...]", least=1, most=None)

@@ -1,18 +1,18 @@
-"""`ps`: the listing measured against Docker's, so it loads next to nothing."""
+"""`ps`: the list of containers. It is benchmarked, so it imports very little."""
 
 from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.flags import Flag
 from sampan.cli.human import (
-    age,
-    label_heading,
-    label_of,
-    label_text,
-    local_time,
-    short_id,
+    format_age,
+    format_labels,
+    format_local_time,
+    format_size,
+    make_label_getter,
+    make_label_heading,
     shorten,
-    size3,
+    shorten_id,
 )
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
@@ -33,37 +33,37 @@ MOUNT_WIDTH = 15
 FIELDS = ("ID", "Image", "Command", "RunningFor", "Status", "Ports", "Names")
 
 
-def _names(item: Item, *, full: bool) -> str:
+def _format_names(item: Item, *, full: bool) -> str:
     names = [str(name).removeprefix("/") for name in item.get("Names") or ()]
     if not full:
         names = [name for name in names if "/" not in name][:1] or names
     return ",".join(names)
 
 
-def _image(item: Item, *, full: bool) -> str:
+def _format_image(item: Item, *, full: bool) -> str:
     image = str(item.get("Image") or "")
     if not image:
         return "<no image>"
     if full:
         return image
-    short = short_id(str(item.get("ImageID") or ""))
-    if short and short == short_id(image):
+    short = shorten_id(str(item.get("ImageID") or ""))
+    if short and short == shorten_id(image):
         return short
     return image.partition("@")[0].removeprefix("docker.io/").removeprefix("library/")
 
 
-def command_text(item: Item, *, full: bool) -> str:
+def format_command(item: Item, *, full: bool) -> str:
     command = str(item.get("Command") or "")
     return encode(command if full else shorten(command, COMMAND_WIDTH))
 
 
-def _size(item: Item) -> str:
-    text = size3(item.get("SizeRw") or 0)
+def _format_size(item: Item) -> str:
+    text = format_size(item.get("SizeRw") or 0)
     whole = item.get("SizeRootFs") or 0
-    return f"{text} (virtual {size3(whole)})" if whole else text
+    return f"{text} (virtual {format_size(whole)})" if whole else text
 
 
-def mounts_text(item: Item, *, full: bool) -> str:
+def format_mounts(item: Item, *, full: bool) -> str:
     names = [
         str(mount.get("Name") or mount.get("Source") or "") for mount in item.get("Mounts") or ()
     ]
@@ -74,13 +74,13 @@ def count_local_volumes(item: Item) -> str:
     return str(sum(1 for mount in item.get("Mounts") or () if mount.get("Driver") == "local"))
 
 
-def networks_text(item: Item) -> str:
+def format_networks(item: Item) -> str:
     settings = item.get("NetworkSettings") or {}
     return ",".join(sorted(settings.get("Networks") or {}))
 
 
-def ports_text(ports: list[Item]) -> str:
-    """Ports with neighbours joined to ranges: "0.0.0.0:80-81->80-81/tcp, 9000/udp".
+def format_ports(ports: list[Item]) -> str:
+    """Format ports with neighbours joined to ranges: "0.0.0.0:80-81->80-81/tcp, 9000/udp".
 
     A range needs the same number on both sides; other mappings follow one by one.
     """
@@ -100,16 +100,16 @@ def ports_text(ports: list[Item]) -> str:
         inside, outside = port.get("PrivatePort", 0), port.get("PublicPort", 0)
         address, kind = port.get("IP", ""), port.get("Type", "")
         if address and outside != inside:
-            mapped.append(f"{_host(address)}:{outside}->{inside}/{kind}")
+            mapped.append(f"{_format_host(address)}:{outside}->{inside}/{kind}")
             continue
         held = ranges.get((address, kind))
         if held is not None and inside == held[1] + 1:
             held[1] = inside
             continue
         if held is not None:
-            done.append(_range(address, kind, held))
+            done.append(_format_range(address, kind, held))
         ranges[address, kind] = [inside, inside]
-    done += [_range(address, kind, held) for (address, kind), held in ranges.items()]
+    done += [_format_range(address, kind, held) for (address, kind), held in ranges.items()]
     return ", ".join(done + mapped)
 
 
@@ -120,40 +120,40 @@ def _get_platform(item: Item, *, as_json: bool) -> object:
     return "/".join(filter(None, map(found.get, ("os", "architecture", "variant"))))
 
 
-def _host(address: str) -> str:
+def _format_host(address: str) -> str:
     return f"[{address}]" if ":" in address else address
 
 
-def _range(address: str, kind: str, held: list[int]) -> str:
+def _format_range(address: str, kind: str, held: list[int]) -> str:
     first, last = held
     text = str(first) if first == last else f"{first}-{last}"
-    return f"{_host(address)}:{text}->{text}/{kind}" if address else f"{text}/{kind}"
+    return f"{_format_host(address)}:{text}->{text}/{kind}" if address else f"{text}/{kind}"
 
 
-def listing(*, full: bool, with_size: bool = False, as_json: bool = False) -> Listing:
-    """How containers are listed; `full` keeps ids, commands and mounts whole."""
+def make_listing(*, full: bool, with_size: bool = False, as_json: bool = False) -> Listing:
+    """Return the listing of containers; `full` keeps ids, commands and mounts whole."""
     columns: dict[str, Any] = {
-        "ID": ("CONTAINER ID", lambda item: item["Id"] if full else short_id(item["Id"])),
-        "Names": ("NAMES", lambda item: _names(item, full=full)),
-        "Image": ("IMAGE", lambda item: _image(item, full=full)),
-        "Command": ("COMMAND", lambda item: command_text(item, full=full)),
-        "CreatedAt": ("CREATED AT", lambda item: local_time(item["Created"])),
-        "RunningFor": ("CREATED", lambda item: age(item["Created"])),
-        "Ports": ("PORTS", lambda item: ports_text(item.get("Ports") or [])),
+        "ID": ("CONTAINER ID", lambda item: item["Id"] if full else shorten_id(item["Id"])),
+        "Names": ("NAMES", lambda item: _format_names(item, full=full)),
+        "Image": ("IMAGE", lambda item: _format_image(item, full=full)),
+        "Command": ("COMMAND", lambda item: format_command(item, full=full)),
+        "CreatedAt": ("CREATED AT", lambda item: format_local_time(item["Created"])),
+        "RunningFor": ("CREATED", lambda item: format_age(item["Created"])),
+        "Ports": ("PORTS", lambda item: format_ports(item.get("Ports") or [])),
         "State": ("STATE", lambda item: item.get("State", "")),
         "Status": ("STATUS", lambda item: item.get("Status", "")),
-        "Size": ("SIZE", _size),
-        "Labels": ("LABELS", lambda item: label_text(item.get("Labels"))),
-        "Label": (label_heading, lambda item: label_of(item.get("Labels"))),
-        "Mounts": ("MOUNTS", lambda item: mounts_text(item, full=full)),
+        "Size": ("SIZE", _format_size),
+        "Labels": ("LABELS", lambda item: format_labels(item.get("Labels"))),
+        "Label": (make_label_heading, lambda item: make_label_getter(item.get("Labels"))),
+        "Mounts": ("MOUNTS", lambda item: format_mounts(item, full=full)),
         "LocalVolumes": ("LOCAL VOLUMES", count_local_volumes),
-        "Networks": ("NETWORKS", networks_text),
+        "Networks": ("NETWORKS", format_networks),
         "Platform": ("PLATFORM", lambda item: _get_platform(item, as_json=as_json)),
     }
     return Listing(TYPE_NAME, columns, (*FIELDS, "Size") if with_size else FIELDS)
 
 
-def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_ps(context: Context, flags: Flags, _arguments: list[str]) -> int:
     format_text = flags.text("format")
     quiet, with_size = flags.on("quiet"), flags.on("size")
     if not format_text and not quiet:
@@ -172,13 +172,15 @@ def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
         format_text = "{{.ID}}"
     elif with_size and format_text.startswith("table "):
         format_text += "\t{{.Size}}"
-    shown = listing(full=flags.on("no-trunc"), with_size=with_size, as_json="json" in format_text)
+    shown = make_listing(
+        full=flags.on("no-trunc"), with_size=with_size, as_json="json" in format_text
+    )
     context.out(shown.text(items, format_text, strict=not quiet))
     return 0
 
 
 LS = Command(
-    run,
+    run_ps,
     "[OPTIONS]",
     flags=(
         Flag("all", "a", "bool", "Show all containers (default shows just running)"),

@@ -1,9 +1,9 @@
-"""`logs`: what a container has written, and with -f what it writes."""
+"""`logs`: a container's output; with -f also its new output."""
 
 from __future__ import annotations
 
 from sampan.cli.command import Command
-from sampan.cli.commands.containers.lifecycle import path
+from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.flags import Flag
 from sampan.cli.streams import copy_output
 from sampan.errors import InvalidArgument
@@ -14,27 +14,29 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
-    inspected = context.client.get(path(names[0], "/json"))
+def run_logs(context: Context, flags: Flags, names: list[str]) -> int:
+    inspected = context.client.get(container_path(names[0], "/json"))
     query = [(name, "1") for name in ("details", "follow", "timestamps") if flags.on(name)]
     query += [("stderr", "1"), ("stdout", "1"), ("tail", flags.text("tail"))]
-    query += [(name, _moment(flags, name)) for name in ("since", "until") if flags.text(name)]
-    response = context.client.call("GET", path(inspected["Id"], "/logs"), query=query)
+    query += [
+        (name, _read_time_flag(flags, name)) for name in ("since", "until") if flags.text(name)
+    ]
+    response = context.client.call("GET", container_path(inspected["Id"], "/logs"), query=query)
     copy_output(response.chunks(), framed=not inspected["Config"]["Tty"])
     return 0
 
 
-def _moment(flags: Flags, name: str) -> str:
-    from sampan.cli.commands.system.events import moment_text
+def _read_time_flag(flags: Flags, name: str) -> str:
+    from sampan.cli.commands.system.events import parse_time_flag
 
     try:
-        return moment_text(flags.text(name))
+        return parse_time_flag(flags.text(name))
     except InvalidArgument as error:
         raise InvalidArgument(f'invalid value for "{name}": {error.message}') from error
 
 
 LOGS = Command(
-    run,
+    run_logs,
     "[OPTIONS] CONTAINER",
     flags=(
         Flag("details", "", "bool", "Show extra details provided to logs"),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.containers.lifecycle import path
+from sampan.cli.commands.containers.lifecycle import container_path
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -11,18 +11,18 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def _address(binding: dict[str, str]) -> str:
+def _format_address(binding: dict[str, str]) -> str:
     host = binding.get("HostIp") or ""
     return f"[{host}]:{binding['HostPort']}" if ":" in host else f"{host}:{binding['HostPort']}"
 
 
-def _order(port: str) -> tuple[int, str]:
+def _make_sort_key(port: str) -> tuple[int, str]:
     number, _, kind = port.partition("/")
     return int(number), kind
 
 
-def run(context: Context, _flags: Flags, words: list[str]) -> int:
-    inspected = context.client.get(path(words[0], "/json"))
+def run_port(context: Context, _flags: Flags, words: list[str]) -> int:
+    inspected = context.client.get(container_path(words[0], "/json"))
     ports = inspected["NetworkSettings"].get("Ports") or {}
     if len(words) > 1:
         number, _, kind = words[1].partition("/")
@@ -32,12 +32,12 @@ def run(context: Context, _flags: Flags, words: list[str]) -> int:
         if not ports.get(wanted):
             raise Exit(1, f"Error: No public port '{words[1]}' published for {words[0]}")
         for binding in ports[wanted]:
-            context.out(_address(binding) + "\n")
+            context.out(_format_address(binding) + "\n")
         return 0
-    for port in sorted(ports, key=_order):
+    for port in sorted(ports, key=_make_sort_key):
         for binding in ports[port] or ():
-            context.out(f"{port} -> {_address(binding)}\n")
+            context.out(f"{port} -> {_format_address(binding)}\n")
     return 0
 
 
-PORT = Command(run, "CONTAINER [PRIVATE_PORT[/PROTO]]", least=1, most=2)
+PORT = Command(run_port, "CONTAINER [PRIVATE_PORT[/PROTO]]", least=1, most=2)

@@ -1,9 +1,8 @@
-"""`run`: create, attach, start, wait.
+"""`run` (create, attach, start, wait) and `create`.
 
-This project's own engine does it all at one request (`_Asking`). Others are asked for one step
-after the other, in an order which they rely on: create, attach, wait, start. The wait is answered
-at once with its header, so nothing that happens between start and exit can be missed. When the
-image is missing it's pulled and the first request made again.
+Sampan's engine does all of `run` in one request. Other engines get the steps in the order which
+they rely on: create, attach, wait, start. The wait's header is answered at once, so nothing between
+start and exit is missed. If the image is missing, it is pulled and the first request is made again.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import PROGRAM, Command, Exit
-from sampan.cli.commands.containers.creation import body_of, create
+from sampan.cli.commands.containers.creation import create_container, make_create_body
 from sampan.cli.flags import Flag
 from sampan.cli.runflags.table import SHARED
 from sampan.client.errors import EngineError
@@ -22,7 +21,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from sampan.cli.attachment import ExitWait
-    from sampan.cli.commands.containers.attended import AttendedRun
+    from sampan.cli.commands.containers.attended import SingleRequestRun
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
 
@@ -37,8 +36,8 @@ _NOT_FOUND = (
 _NOT_EXECUTABLE = ("permission denied", "is a directory")
 
 
-def start_status(message: str) -> int:
-    """The exit status for a container that couldn't be started, as a shell would give it."""
+def choose_start_status(message: str) -> int:
+    """Return the exit status that a shell would give for this failure to start."""
     if any(text in message for text in _NOT_FOUND):
         return NOT_FOUND_STATUS
     if any(text in message for text in _NOT_EXECUTABLE):
@@ -47,19 +46,20 @@ def start_status(message: str) -> int:
 
 
 def _prepare(flags: Flags, body: dict[str, Any]) -> None:
+    """Refuse flags that don't fit our streams, and put the terminal's size into `body`."""
     if flags.on("detach") and flags.items("attach"):
         raise Exit(1, "conflicting options: cannot specify both --attach and --detach")
     if body["AttachStdin"] and body["Tty"] and not sys.stdin.isatty():
         raise Exit(1, "the input device is not a TTY")
     if body["Tty"]:  # a resize comes after the start, and the program may have asked by then
-        from sampan.cli.terminal import size
+        from sampan.cli.terminal import get_size
 
-        body["HostConfig"]["ConsoleSize"] = list(size(1))
+        body["HostConfig"]["ConsoleSize"] = list(get_size(1))
 
 
-def _fail_to_start(context: Context, error: SampanError) -> Exit:
+def _make_start_error(context: Context, error: SampanError) -> Exit:
     return Exit(
-        start_status(error.message),
+        choose_start_status(error.message),
         f"{PROGRAM}: {error.message}\n\n"
         f"Run '{PROGRAM} {context.words} --help' for more information",
     )
@@ -70,15 +70,15 @@ def _print_id(context: Context, container: str, body: dict[str, Any]) -> None:
         context.say(container)
 
 
-class _Asking:
-    """The first request. `attended` is the run itself, unless the engine only made a container."""
+class _FirstRequest:
+    """The first request. `attended` is set if it runs the container, not only creates it."""
 
     def __init__(self, context: Context, flags: Flags, body: dict[str, Any]) -> None:
-        self.attended: AttendedRun | None = None
+        self.attended: SingleRequestRun | None = None
         self._client = context.client
         self._body = body
-        self._query = [(name, "1") for name in _streams(body)]
-        if keys := _detach_keys(context, flags):
+        self._query = [(name, "1") for name in _list_attached_streams(body)]
+        if keys := _get_detach_keys(context, flags):
             self._query.append(("detachKeys", keys))
         if flags.on("detach"):
             self._query.append(("detach", "1"))
@@ -86,6 +86,7 @@ class _Asking:
         self._by_steps = bool(flags.text("cidfile") or flags.on("use-api-socket"))
 
     def post(self, query: list[tuple[str, str]]) -> Any:
+        """Create the container, by `/sampan/run` if possible, and return the engine's answer."""
         if not self._by_steps:
             try:
                 return self._attend(query)
@@ -98,43 +99,43 @@ class _Asking:
     def _attend(self, query: list[tuple[str, str]]) -> Any:
         query = [*query, *self._query]
         hijacked = self._client.hijack("/sampan/run", query, self._body, _load_the_rest)
-        from sampan.cli.commands.containers.attended import AttendedRun
+        from sampan.cli.commands.containers.attended import SingleRequestRun
 
-        self.attended = AttendedRun(self._client, hijacked)
+        self.attended = SingleRequestRun(self._client, hijacked)
         return self.attended.hear()
 
 
 def _load_the_rest() -> None:
-    """What is only needed once the engine has answered."""
+    """Import the code that reads the answer, while the engine works."""
     import sampan.cli.commands.containers.attended  # noqa: F401 - loads it
 
 
-def _streams(body: dict[str, Any]) -> list[str]:
+def _list_attached_streams(body: dict[str, Any]) -> list[str]:
     members = {"stderr": "AttachStderr", "stdin": "AttachStdin", "stdout": "AttachStdout"}
     return [name for name, member in members.items() if body[member]]
 
 
-def _detach_keys(context: Context, flags: Flags) -> str:
+def _get_detach_keys(context: Context, flags: Flags) -> str:
     return flags.text("detach-keys") or context.config.text("detachKeys")
 
 
-def run(context: Context, flags: Flags, words: list[str]) -> int:
-    body = body_of(context, flags, words)
+def run_run(context: Context, flags: Flags, words: list[str]) -> int:
+    body = make_create_body(context, flags, words)
     _prepare(flags, body)
-    asking = _Asking(context, flags, body)
-    container = create(context, flags, body, words[0], asking.post)
+    asking = _FirstRequest(context, flags, body)
+    container = create_container(context, flags, body, words[0], asking.post)
     from sampan.cli.attachment import Detached
 
     try:
         if asking.attended is not None:
-            return _attend(context, flags, body, container, asking.attended)
-        return _go_by_steps(context, flags, body, container)
+            return _follow_single_request(context, flags, body, container, asking.attended)
+        return _attach_and_start(context, flags, body, container)
     except Detached:
         return 0
 
 
-def _attend(
-    context: Context, flags: Flags, body: dict[str, Any], container: str, attended: AttendedRun
+def _follow_single_request(
+    context: Context, flags: Flags, body: dict[str, Any], container: str, attended: SingleRequestRun
 ) -> int:
     try:
         if flags.on("sig-proxy") and not flags.on("detach"):
@@ -143,7 +144,7 @@ def _attend(
             attended.hear()
         except SampanError as error:
             _print_id(context, container, body)
-            raise _fail_to_start(context, error) from error
+            raise _make_start_error(context, error) from error
         _print_id(context, container, body)
         if flags.on("detach"):
             return 0
@@ -151,13 +152,13 @@ def _attend(
             container,
             tty=bool(body["Tty"]),
             stdin=bool(body["AttachStdin"]),
-            detach_keys=_detach_keys(context, flags),
+            detach_keys=_get_detach_keys(context, flags),
         )
     finally:
         attended.close()
 
 
-def _go_by_steps(context: Context, flags: Flags, body: dict[str, Any], container: str) -> int:
+def _attach_and_start(context: Context, flags: Flags, body: dict[str, Any], container: str) -> int:
     from sampan.cli.attachment import Detached, stay_attached
 
     client = context.client
@@ -169,7 +170,7 @@ def _go_by_steps(context: Context, flags: Flags, body: dict[str, Any], container
             _print_id(context, container, body)
             if flags.on("rm"):
                 waiting.result()
-            raise _fail_to_start(context, error) from error
+            raise _make_start_error(context, error) from error
         _print_id(context, container, body)
         if flags.on("detach"):
             raise Detached
@@ -177,17 +178,17 @@ def _go_by_steps(context: Context, flags: Flags, body: dict[str, Any], container
     return stay_attached(
         client,
         container,
-        _streams(body),
+        _list_attached_streams(body),
         begin,
         tty=bool(body["Tty"]),
         signals=flags.on("sig-proxy") and not flags.on("detach"),
         removed=flags.on("rm"),
-        detach_keys=_detach_keys(context, flags),
+        detach_keys=_get_detach_keys(context, flags),
     )
 
 
 RUN = Command(
-    run,
+    run_run,
     "[OPTIONS] IMAGE [COMMAND] [ARG...]",
     flags=(
         *SHARED,
@@ -203,14 +204,14 @@ RUN = Command(
 )
 
 
-def create_only(context: Context, flags: Flags, words: list[str]) -> int:
-    body = body_of(context, flags, words)
-    context.say(create(context, flags, body, words[0]))
+def run_create(context: Context, flags: Flags, words: list[str]) -> int:
+    body = make_create_body(context, flags, words)
+    context.say(create_container(context, flags, body, words[0]))
     return 0
 
 
 CREATE = Command(
-    create_only,
+    run_create,
     "[OPTIONS] IMAGE [COMMAND] [ARG...]",
     flags=(*SHARED, Flag("help", "", "bool", "Print usage")),
     least=1,

@@ -6,7 +6,7 @@ import sys
 
 from sampan.cli.attachment import Detached, stay_attached
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.containers.lifecycle import path
+from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.flags import Flag
 from sampan.errors import SampanError
 
@@ -20,7 +20,7 @@ def _start_all(context: Context, names: list[str]) -> int:
     failed: list[str] = []
     for name in names:
         try:
-            context.client.post(path(name, "/start"))
+            context.client.post(container_path(name, "/start"))
         except SampanError as error:
             context.err(error.message + "\n")
             failed.append(name)
@@ -34,7 +34,7 @@ def _start_all(context: Context, names: list[str]) -> int:
 
 def _start_attached(context: Context, flags: Flags, name: str) -> int:
     client = context.client
-    inspected = client.get(path(name, "/json"))
+    inspected = client.get(container_path(name, "/json"))
     container, config = inspected["Id"], inspected["Config"]
     tty = bool(config["Tty"])
     stdin = flags.on("interactive") and bool(config["OpenStdin"])
@@ -45,7 +45,7 @@ def _start_attached(context: Context, flags: Flags, name: str) -> int:
             client,
             container,
             ("stderr", "stdin", "stdout") if stdin else ("stderr", "stdout"),
-            lambda _waiting: client.post(path(container, "/start")),
+            lambda _waiting: client.post(container_path(container, "/start")),
             tty=tty,
             signals=flags.on("sig-proxy") and not tty,
             removed=bool(inspected["HostConfig"].get("AutoRemove")),
@@ -55,7 +55,7 @@ def _start_attached(context: Context, flags: Flags, name: str) -> int:
         return 0
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_start(context: Context, flags: Flags, names: list[str]) -> int:
     if flags.on("attach") or flags.on("interactive"):
         if len(names) > 1:
             raise Exit(1, "you cannot start and attach multiple containers at once")
@@ -64,7 +64,7 @@ def run(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 START = Command(
-    run,
+    run_start,
     "[OPTIONS] CONTAINER [CONTAINER...]",
     flags=(
         Flag("attach", "a", "bool", "Attach STDOUT/STDERR and forward signals"),

@@ -1,4 +1,4 @@
-"""`stats`: how much of the machine containers use, once or as a live table."""
+"""`stats`: the resource usage of containers, once or as a live table."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import sys
 import time
 
 from sampan.cli.command import Command
-from sampan.cli.commands.containers.lifecycle import path
+from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.flags import Flag
-from sampan.cli.human import short_id, size3
+from sampan.cli.human import format_size, shorten_id
 from sampan.cli.output import Listing
 from sampan.errors import SampanError
 from sampan.lib.units import binary_size
@@ -30,8 +30,8 @@ FIRST_WAIT_S = 3.0
 CLEAR = "\033[H\033[J"
 
 
-def cpu_percent(sample: Sample) -> float:
-    """Of one CPU: two busy CPUs are 200%."""
+def compute_cpu_percent(sample: Sample) -> float:
+    """Return the CPU usage in percent of one CPU: two busy CPUs are 200."""
     now, before = sample["cpu_stats"], sample.get("precpu_stats") or {}
     used = now["cpu_usage"]["total_usage"] - before.get("cpu_usage", {}).get("total_usage", 0)
     passed = now.get("system_cpu_usage", 0) - before.get("system_cpu_usage", 0)
@@ -41,8 +41,8 @@ def cpu_percent(sample: Sample) -> float:
     return float(used / passed * cpus * 100)
 
 
-def memory_bytes(sample: Sample) -> int:
-    """Without the page cache that is given back at need (cgroup v1 and v2 name it differently)."""
+def compute_memory_bytes(sample: Sample) -> int:
+    """Return the memory in use without inactive page cache, for cgroup v1 and v2."""
     memory = sample.get("memory_stats") or {}
     usage = int(memory.get("usage") or 0)
     for key in ("total_inactive_file", "inactive_file"):
@@ -52,30 +52,32 @@ def memory_bytes(sample: Sample) -> int:
     return usage
 
 
-def _network(sample: Sample) -> str:
+def _format_network_io(sample: Sample) -> str:
     networks = (sample.get("networks") or {}).values()
     received = sum(network["rx_bytes"] for network in networks)
-    return f"{size3(received)} / {size3(sum(network['tx_bytes'] for network in networks))}"
+    return (
+        f"{format_size(received)} / {format_size(sum(network['tx_bytes'] for network in networks))}"
+    )
 
 
-def _blocks(sample: Sample) -> str:
+def _format_block_io(sample: Sample) -> str:
     entries = (sample.get("blkio_stats") or {}).get("io_service_bytes_recursive") or ()
     read = sum(entry["value"] for entry in entries if entry["op"].lower() == "read")
     written = sum(entry["value"] for entry in entries if entry["op"].lower() == "write")
-    return f"{size3(read)} / {size3(written)}"
+    return f"{format_size(read)} / {format_size(written)}"
 
 
-def _memory_percent(sample: Sample) -> str:
+def _format_memory_percent(sample: Sample) -> str:
     limit = (sample.get("memory_stats") or {}).get("limit") or 0
-    return f"{memory_bytes(sample) / limit * 100 if limit else 0:.2f}%"
+    return f"{compute_memory_bytes(sample) / limit * 100 if limit else 0:.2f}%"
 
 
-def _usage(sample: Sample) -> str:
+def _format_memory_usage(sample: Sample) -> str:
     limit = (sample.get("memory_stats") or {}).get("limit") or 0
-    return f"{binary_size(memory_bytes(sample))} / {binary_size(limit)}"
+    return f"{binary_size(compute_memory_bytes(sample))} / {binary_size(limit)}"
 
 
-def _pids(sample: Sample) -> str:
+def _format_pids(sample: Sample) -> str:
     return str((sample.get("pids_stats") or {}).get("current") or 0)
 
 
@@ -91,7 +93,7 @@ class Reading:
     def follow(self, context: Context, *, stream: bool) -> None:
         query = [("stream", "1" if stream else "0")]
         try:
-            response = context.client.call("GET", path(self.asked, "/stats"), query=query)
+            response = context.client.call("GET", container_path(self.asked, "/stats"), query=query)
             for sample in context.client.objects(response):
                 self.sample = sample
         except SampanError as error:
@@ -99,29 +101,36 @@ class Reading:
         self.ended = True
 
 
-def _show(part: Any, placeholder: str = NOTHING) -> Any:
+def _make_cell(part: Any, placeholder: str = NOTHING) -> Any:
+    """Return a column's function: `part` of the newest sample, or the placeholder before it."""
+
     def text(reading: Reading) -> str:
         return placeholder if reading.sample is None else str(part(reading.sample))
 
     return text
 
 
-def listing(*, full: bool) -> Listing:
+def make_listing(*, full: bool) -> Listing:
     columns: dict[str, Any] = {
         "Container": ("CONTAINER", lambda reading: reading.asked),
-        "Name": ("NAME", _show(lambda sample: sample["name"].removeprefix("/"))),
-        "ID": ("CONTAINER ID", _show(lambda s: s["id"] if full else short_id(s["id"]))),
-        "CPUPerc": ("CPU %", _show(lambda sample: f"{cpu_percent(sample):.2f}%")),
-        "MemUsage": ("MEM USAGE / LIMIT", _show(_usage, f"{NOTHING} / {NOTHING}")),
-        "MemPerc": ("MEM %", _show(_memory_percent)),
-        "NetIO": ("NET I/O", _show(_network)),
-        "BlockIO": ("BLOCK I/O", _show(_blocks)),
-        "PIDs": ("PIDS", _show(_pids)),
+        "Name": ("NAME", _make_cell(lambda sample: sample["name"].removeprefix("/"))),
+        "ID": ("CONTAINER ID", _make_cell(lambda s: s["id"] if full else shorten_id(s["id"]))),
+        "CPUPerc": ("CPU %", _make_cell(lambda sample: f"{compute_cpu_percent(sample):.2f}%")),
+        "MemUsage": (
+            "MEM USAGE / LIMIT",
+            _make_cell(_format_memory_usage, f"{NOTHING} / {NOTHING}"),
+        ),
+        "MemPerc": ("MEM %", _make_cell(_format_memory_percent)),
+        "NetIO": ("NET I/O", _make_cell(_format_network_io)),
+        "BlockIO": ("BLOCK I/O", _make_cell(_format_block_io)),
+        "PIDs": ("PIDS", _make_cell(_format_pids)),
     }
     return Listing(TYPE_NAME, columns, FIELDS)
 
 
-def _start(context: Context, names: list[str], *, stream: bool) -> list[tuple[Reading, Any]]:
+def _start_readers(
+    context: Context, names: list[str], *, stream: bool
+) -> list[tuple[Reading, Any]]:
     from threading import Thread
 
     readings = [Reading(name) for name in names]
@@ -134,13 +143,13 @@ def _start(context: Context, names: list[str], *, stream: bool) -> list[tuple[Re
     return list(zip(readings, threads, strict=True))
 
 
-def _listed(context: Context, *, stopped_too: bool) -> list[str]:
+def _list_container_ids(context: Context, *, stopped_too: bool) -> list[str]:
     query = [("all", "1")] if stopped_too else []
-    return [short_id(item["Id"]) for item in context.client.get("/containers/json", query)]
+    return [shorten_id(item["Id"]) for item in context.client.get("/containers/json", query)]
 
 
-def _once(context: Context, names: list[str], shown: Listing, format_text: str) -> int:
-    started = _start(context, names, stream=False)
+def _print_once(context: Context, names: list[str], shown: Listing, format_text: str) -> int:
+    started = _start_readers(context, names, stream=False)
     for _, thread in started:
         thread.join()
     for reading, _ in started:
@@ -150,14 +159,14 @@ def _once(context: Context, names: list[str], shown: Listing, format_text: str) 
     return 0
 
 
-def _live(context: Context, names: list[str], shown: Listing, flags: Flags) -> int:
+def _print_live(context: Context, names: list[str], shown: Listing, flags: Flags) -> int:
     format_text = flags.text("format") or context.config.text("statsFormat")
     readings: dict[str, Reading] = {}
     deadline = time.monotonic() + FIRST_WAIT_S
     while True:
-        current = names or _listed(context, stopped_too=flags.on("all"))
+        current = names or _list_container_ids(context, stopped_too=flags.on("all"))
         for name in [name for name in current if name not in readings]:
-            readings[name] = _start(context, [name], stream=True)[0][0]
+            readings[name] = _start_readers(context, [name], stream=True)[0][0]
         rows = [readings[name] for name in current]
         for reading in rows:
             if names and reading.failure is not None:
@@ -171,17 +180,17 @@ def _live(context: Context, names: list[str], shown: Listing, flags: Flags) -> i
         time.sleep(INTERVAL_S)
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_stats(context: Context, flags: Flags, names: list[str]) -> int:
     format_text = flags.text("format") or context.config.text("statsFormat")
-    shown = listing(full=flags.on("no-trunc"))
+    shown = make_listing(full=flags.on("no-trunc"))
     if flags.on("no-stream"):
-        chosen = names or _listed(context, stopped_too=flags.on("all"))
-        return _once(context, chosen, shown, format_text)
-    return _live(context, names, shown, flags)
+        chosen = names or _list_container_ids(context, stopped_too=flags.on("all"))
+        return _print_once(context, chosen, shown, format_text)
+    return _print_live(context, names, shown, flags)
 
 
 STATS = Command(
-    run,
+    run_stats,
     "[OPTIONS] [CONTAINER...]",
     flags=(
         Flag("all", "a", "bool", "Show all containers (default shows just running)"),

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.containers.lifecycle import path
+from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag
-from sampan.cli.runflags.checks import restart_policy
+from sampan.cli.runflags.checks import parse_restart_policy
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -47,18 +47,18 @@ UNTOUCHED: dict[str, object] = {
 TEXTS = {"cpuset-cpus": "CpusetCpus", "cpuset-mems": "CpusetMems"}
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_update(context: Context, flags: Flags, names: list[str]) -> int:
     declared = [flag.name for flag in UPDATE.flags]
     if not any(flags.given(name) for name in declared):
         raise Exit(1, "you must provide one or more flags when using this command")
     body = UNTOUCHED | {key: flags.number(name) for name, key in NUMBERS.items()}
     body.update({key: flags.text(name) for name, key in TEXTS.items()})
     body["PidsLimit"] = flags.number("pids-limit") if flags.given("pids-limit") else None
-    body["RestartPolicy"] = restart_policy(flags.text("restart"))
+    body["RestartPolicy"] = parse_restart_policy(flags.text("restart"))
     warnings: list[str] = []
 
     def act(name: str) -> None:
-        answer = context.client.post(path(name, "/update"), body=body) or {}
+        answer = context.client.post(container_path(name, "/update"), body=body) or {}
         warnings.extend(answer.get("Warnings") or ())
 
     status = for_each(context, names, act)
@@ -68,7 +68,7 @@ def run(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 UPDATE = Command(
-    run,
+    run_update,
     "[OPTIONS] CONTAINER [CONTAINER...]",
     flags=(
         Flag("blkio-weight", "", "uint16", "Block IO weight, 10 to 1000, or 0 to disable"),

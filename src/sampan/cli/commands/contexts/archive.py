@@ -40,7 +40,7 @@ def _pack(found: StoredContext) -> bytes:
 
 
 def _unpack(packed: bytes) -> dict[str, bytes]:
-    """Names and contents; raises Exit for what is no exported context."""
+    """Return an exported context's files by name. Raises Exit for any other archive."""
     found: dict[str, bytes] = {}
     try:
         with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
@@ -57,12 +57,12 @@ def _unpack(packed: bytes) -> dict[str, bytes]:
 
 
 def _is_plain(name: str) -> bool:
-    """ENDPOINT/FILE, and nothing that would lead out of the context's folder."""
+    """Return whether the name is ENDPOINT/FILE and can't lead out of the context's folder."""
     parts = name.split("/")
     return len(parts) == 2 and not {"", ".", ".."} & set(parts)
 
 
-def export(context: Context, _flags: Flags, arguments: list[str]) -> int:
+def run_context_export(context: Context, _flags: Flags, arguments: list[str]) -> int:
     name = arguments[0]
     if name == DEFAULT_CONTEXT:
         raise Exit(1, 'context "default" is what DOCKER_HOST says: there is nothing to export')
@@ -83,7 +83,7 @@ def export(context: Context, _flags: Flags, arguments: list[str]) -> int:
     return 0
 
 
-def load(context: Context, _flags: Flags, arguments: list[str]) -> int:
+def run_context_import(context: Context, _flags: Flags, arguments: list[str]) -> int:
     name, path = arguments
     check_name(name)
     made = StoredContext(context.directory, name)
@@ -107,5 +107,5 @@ def load(context: Context, _flags: Flags, arguments: list[str]) -> int:
     return 0
 
 
-EXPORT = Command(export, "CONTEXT [FILE|-]", least=1, most=2)
-IMPORT = Command(load, "CONTEXT FILE|-", least=2, most=2)
+EXPORT = Command(run_context_export, "CONTEXT [FILE|-]", least=1, most=2)
+IMPORT = Command(run_context_import, "CONTEXT FILE|-", least=2, most=2)

@@ -7,7 +7,7 @@ from sampan.cli.commands.contexts.verbs import DEFAULT_DESCRIPTION
 from sampan.cli.config import DEFAULT_CONTEXT
 from sampan.cli.contexts import list_contexts, read_context
 from sampan.cli.flags import Flag
-from sampan.cli.human import natural_order
+from sampan.cli.human import make_natural_key
 from sampan.cli.output import Listing
 from sampan.errors import SampanError
 
@@ -22,7 +22,7 @@ ERROR_WIDTH = 45
 
 
 def _list_rows(context: Context) -> list[dict[str, Any]]:
-    """One for each, and one with the reason for a current one that isn't there."""
+    """Return a row for each context, and one with an error if the current one is missing."""
     rows = [(DEFAULT_CONTEXT, DEFAULT_DESCRIPTION, context.default_address, "")]
     rows += [
         (each.name, each.description, each.host, "") for each in list_contexts(context.directory)
@@ -35,19 +35,19 @@ def _list_rows(context: Context) -> list[dict[str, Any]]:
             rows.append((current, "", "", error.message))
     names = ("Name", "Description", "DockerEndpoint", "Error")
     found = [dict(zip(names, row, strict=True), Current=row[0] == current) for row in rows]
-    return sorted(found, key=lambda row: natural_order(row["Name"]))
+    return sorted(found, key=lambda row: make_natural_key(row["Name"]))
 
 
-def _mark(row: dict[str, Any]) -> str:
+def _mark_current(row: dict[str, Any]) -> str:
     return f"{row['Name']} *" if row["Current"] else str(row["Name"])
 
 
-def _shorten(row: dict[str, Any]) -> str:
+def _shorten_error(row: dict[str, Any]) -> str:
     text = str(row["Error"])
     return text if len(text) <= ERROR_WIDTH else text[: ERROR_WIDTH - 1] + "…"
 
 
-def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_context_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
     rows = _list_rows(context)
     format_text = flags.text("format")
     if flags.on("quiet"):
@@ -61,14 +61,14 @@ def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
         "Error": ("ERROR", lambda row: row["Error"]),
     }
     if format_text in {"", "table"}:  # which alone marks the current one, and cuts errors
-        columns |= {"Name": ("NAME", _mark), "Error": ("ERROR", _shorten)}
+        columns |= {"Name": ("NAME", _mark_current), "Error": ("ERROR", _shorten_error)}
     fields = ("Name", "Description", "DockerEndpoint", "Error")
     context.out(Listing("*formatter.clientContextContext", columns, fields).text(rows, format_text))
     return 0
 
 
 LS = Command(
-    run,
+    run_context_ls,
     "[OPTIONS]",
     flags=(
         Flag("format", "", "string", "Format output: table, json, or a Go template"),

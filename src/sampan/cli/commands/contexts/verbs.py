@@ -25,7 +25,7 @@ _TRUE = frozenset({"1", "t", "true"})
 
 
 def describe_default(context: Context) -> dict[str, Any]:
-    """`default` as the others are stored."""
+    """Return the context `default` in the form in which the others are stored."""
     engine = {"Host": context.default_address, "SkipTLSVerify": False}
     return {"Name": DEFAULT_CONTEXT, "Metadata": {}, "Endpoints": {ENGINE: engine}}
 
@@ -37,7 +37,7 @@ def _read(context: Context, name: str) -> StoredContext:
 
 
 def _parse_endpoint(text: str) -> dict[str, str]:
-    """`host=..,ca=..`. Raises Exit."""
+    """Parse `host=..,ca=..`. Raises Exit."""
     found: dict[str, str] = {}
     for field in text.split(","):
         key, equals, value = field.partition("=")
@@ -56,7 +56,7 @@ def _parse_endpoint(text: str) -> dict[str, str]:
 
 
 def _read_material(given: dict[str, str]) -> dict[str, bytes] | None:
-    """The TLS files that were named; None for none."""
+    """Read the named TLS files; return None if none is named."""
     found = {}
     for key, name in zip(_TLS_KEYS, TLS_NAMES, strict=True):
         if path := given.get(key, ""):
@@ -71,7 +71,7 @@ def _read_material(given: dict[str, str]) -> dict[str, bytes] | None:
 
 
 def _set_endpoint(context: Context, target: StoredContext, text: str) -> dict[str, bytes] | None:
-    """Puts what `--docker` says into `target`; returns new TLS files, None for none."""
+    """Write the endpoint of `--docker` into `target`; return its TLS files, or None."""
     given = _parse_endpoint(text)
     if source := given.get("from", ""):
         return _copy(_read(context, source), target)
@@ -89,11 +89,12 @@ def _set_endpoint(context: Context, target: StoredContext, text: str) -> dict[st
 
 
 def _copy(source: StoredContext, target: StoredContext) -> dict[str, bytes]:
+    """Copy the source's endpoints into `target`, and return the source's TLS files."""
     target.values["Endpoints"] = dict(source.values.get("Endpoints") or {})
     return source.read_tls()
 
 
-def create(context: Context, flags: Flags, names: list[str]) -> int:
+def run_context_create(context: Context, flags: Flags, names: list[str]) -> int:
     name = names[0]
     check_name(name)
     made = StoredContext(context.directory, name)
@@ -118,7 +119,7 @@ def create(context: Context, flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def update(context: Context, flags: Flags, names: list[str]) -> int:
+def run_context_update(context: Context, flags: Flags, names: list[str]) -> int:
     name = names[0]
     check_name(name)
     found = read_context(context.directory, name)
@@ -136,7 +137,7 @@ def update(context: Context, flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def remove(context: Context, flags: Flags, names: list[str]) -> int:
+def run_context_rm(context: Context, flags: Flags, names: list[str]) -> int:
     def act(name: str) -> None:
         if name == DEFAULT_CONTEXT:
             raise Exit(1, 'context "default" cannot be removed')
@@ -155,7 +156,7 @@ def remove(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 def _select(context: Context, name: str) -> None:
-    """In the configuration file, whose other keys stay."""
+    """Save `name` as the current context in the configuration file."""
     if context.config.text("currentContext") == ("" if name == DEFAULT_CONTEXT else name):
         return
     context.config.values.pop("currentContext", None)
@@ -164,7 +165,7 @@ def _select(context: Context, name: str) -> None:
     context.config.save()
 
 
-def use(context: Context, _flags: Flags, names: list[str]) -> int:
+def run_context_use(context: Context, _flags: Flags, names: list[str]) -> int:
     name = names[0]
     _read(context, name)
     _select(context, name)
@@ -179,12 +180,12 @@ def use(context: Context, _flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def show(context: Context, _flags: Flags, _names: list[str]) -> int:
+def run_context_show(context: Context, _flags: Flags, _names: list[str]) -> int:
     context.say(context.engine_name)
     return 0
 
 
-def inspect(context: Context, flags: Flags, names: list[str]) -> int:
+def run_context_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     from sampan.cli.commands.inspect import show as show_objects
 
     def get(name: str) -> dict[str, Any]:
@@ -206,24 +207,26 @@ _DOCKER = Flag(
 _DESCRIPTION = Flag("description", "", "string", "Description of the context")
 
 CREATE = Command(
-    create,
+    run_context_create,
     "[OPTIONS] CONTEXT",
     flags=(_DESCRIPTION, _DOCKER, Flag("from", "", "string", "Copy the context of this name")),
     least=1,
     most=1,
 )
-UPDATE = Command(update, "[OPTIONS] CONTEXT", flags=(_DESCRIPTION, _DOCKER), least=1, most=1)
+UPDATE = Command(
+    run_context_update, "[OPTIONS] CONTEXT", flags=(_DESCRIPTION, _DOCKER), least=1, most=1
+)
 RM = Command(
-    remove,
+    run_context_rm,
     "CONTEXT [CONTEXT...]",
     flags=(Flag("force", "f", "bool", "Force the removal of a context in use"),),
     least=1,
     most=None,
 )
-USE = Command(use, "CONTEXT", least=1, most=1)
-SHOW = Command(show, "")
+USE = Command(run_context_use, "CONTEXT", least=1, most=1)
+SHOW = Command(run_context_show, "")
 INSPECT = Command(
-    inspect,
+    run_context_inspect,
     "[OPTIONS] [CONTEXT] [CONTEXT...]",
     flags=(Flag("format", "f", "string", "Format output: json, or a Go template"),),
     most=None,

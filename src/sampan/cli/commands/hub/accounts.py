@@ -1,4 +1,6 @@
-"""`hub user`, `org`, `rules`, `copy`: by a hub's database; their flags are the hub's."""
+"""`hub user`, `org`, `rules` and `copy`: they work on a hub's database and parse their own
+flags.
+"""
 
 from __future__ import annotations
 
@@ -15,37 +17,39 @@ if TYPE_CHECKING:
 
 
 def show(columns: Columns, items: Sequence[object], format_text: str) -> str:
-    """A listing as every other command prints it."""
+    """Format a listing as every other command prints it."""
     from sampan.cli.output import Listing
 
     return Listing("*hub.listContext", columns, tuple(columns)).text(items, format_text)
 
 
-def users(_context: Context, _flags: Flags, words: list[str]) -> int:
+def run_hub_user(_context: Context, _flags: Flags, words: list[str]) -> int:
     return enter_hub("sampan.hub.administering", "user_entry", words, show)
 
 
-def organisations(_context: Context, _flags: Flags, words: list[str]) -> int:
+def run_hub_org(_context: Context, _flags: Flags, words: list[str]) -> int:
     return enter_hub("sampan.hub.administering", "organisation_entry", words, show)
 
 
-def rules(_context: Context, _flags: Flags, words: list[str]) -> int:
+def run_hub_rules(_context: Context, _flags: Flags, words: list[str]) -> int:
     return enter_hub("sampan.hub.ruling", "rules_entry", words, show)
 
 
-def copies(_context: Context, _flags: Flags, words: list[str]) -> int:
+def run_hub_copy(_context: Context, _flags: Flags, words: list[str]) -> int:
     return enter_hub("sampan.hub.copying_commands", "copy_entry", words, show)
 
 
-COPY = Command(copies, "add|list|log|remove|run --root DIR [OPTIONS] [NAME]", most=None, raw=True)
+COPY = Command(
+    run_hub_copy, "add|list|log|remove|run --root DIR [OPTIONS] [NAME]", most=None, raw=True
+)
 RULES = Command(
-    rules, "apply|immutable|list|retention --root DIR [OPTIONS] [NAME]", most=None, raw=True
+    run_hub_rules, "apply|immutable|list|retention --root DIR [OPTIONS] [NAME]", most=None, raw=True
 )
 USER = Command(
-    users, "add|list|passwd|quota|remove --root DIR [OPTIONS] [NAME]", most=None, raw=True
+    run_hub_user, "add|list|passwd|quota|remove --root DIR [OPTIONS] [NAME]", most=None, raw=True
 )
 ORG = Command(
-    organisations,
+    run_hub_org,
     "add|list|member|quota|remove|token --root DIR [OPTIONS] [NAME]",
     most=None,
     raw=True,

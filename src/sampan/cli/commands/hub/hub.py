@@ -13,7 +13,10 @@ if TYPE_CHECKING:
 
 
 def enter_hub(module: str, entry: str, *given: object) -> int:
-    """By name: the hub is no library of the command line, only the process it turns into."""
+    """Import a module of the hub, call its function `entry`, and return the exit status.
+
+    The import is by name, because the command line may not depend on the hub.
+    """
     try:
         found = __import__(module, fromlist=[entry])
     except ModuleNotFoundError as error:
@@ -23,7 +26,7 @@ def enter_hub(module: str, entry: str, *given: object) -> int:
     return int(getattr(found, entry)(*given))
 
 
-def run(_context: Context, _flags: Flags, words: list[str]) -> int:
+def run_hub(_context: Context, _flags: Flags, words: list[str]) -> int:
     if words and not words[0].startswith("-"):
         from sampan.cli.usage import complain
 
@@ -31,19 +34,19 @@ def run(_context: Context, _flags: Flags, words: list[str]) -> int:
     return enter_hub("sampan.hub.main", "entry", words)
 
 
-def collect(_context: Context, _flags: Flags, words: list[str]) -> int:
+def run_hub_gc(_context: Context, _flags: Flags, words: list[str]) -> int:
     return enter_hub("sampan.hub.collecting", "entry", words)
 
 
-def audit(_context: Context, _flags: Flags, words: list[str]) -> int:
+def run_hub_audit(_context: Context, _flags: Flags, words: list[str]) -> int:
     return enter_hub("sampan.hub.auditing", "audit_entry", words)
 
 
-def try_logins(_context: Context, _flags: Flags, words: list[str]) -> int:
+def run_hub_logins(_context: Context, _flags: Flags, words: list[str]) -> int:
     return enter_hub("sampan.hub.trying_logins", "logins_entry", words)
 
 
-AUDIT = Command(audit, "--root DIR [OPTIONS] [NAME]", most=None, raw=True)
-HUB = Command(run, "--root DIR [OPTIONS]", most=None, raw=True)
-GC = Command(collect, "--root DIR [OPTIONS]", most=None, raw=True)
-LOGINS = Command(try_logins, "--root DIR [OPTIONS]", most=None, raw=True)
+AUDIT = Command(run_hub_audit, "--root DIR [OPTIONS] [NAME]", most=None, raw=True)
+HUB = Command(run_hub, "--root DIR [OPTIONS]", most=None, raw=True)
+GC = Command(run_hub_gc, "--root DIR [OPTIONS]", most=None, raw=True)
+LOGINS = Command(run_hub_logins, "--root DIR [OPTIONS]", most=None, raw=True)

@@ -8,7 +8,7 @@ from sampan.cli.building.limits import LIMIT_FLAGS
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import BUILDER, DEBUG, check_builder
 from sampan.cli.flags import Flag
-from sampan.cli.references import BadReference, split
+from sampan.cli.references import BadReference, split_reference
 from sampan.cli.runflags import checks
 
 TYPE_CHECKING = False
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def _refuse_unbuilt(flags: Flags) -> None:
-    """Raises Exit for what this engine doesn't have."""
+    """Raise Exit for flags that ask for features which this engine doesn't have."""
     if not flags.on("disable-content-trust"):
         raise Exit(1, "ERROR: --disable-content-trust=false: content trust is not supported")
     for text in flags.items("policy"):
@@ -30,9 +30,9 @@ def _refuse_unbuilt(flags: Flags) -> None:
         raise Exit(1, "ERROR: --security-opt: builds have no security options on linux")
 
 
-def _tag(text: str) -> str:
+def _check_tag(text: str) -> str:
     try:
-        split(text)
+        split_reference(text)
     except BadReference as error:
         raise ValueError(str(error)) from error
     return text
@@ -50,7 +50,7 @@ def _read_check(text: str) -> object:
     return read_check(text)
 
 
-def run(context: Context, flags: Flags, arguments: list[str]) -> int:
+def run_build(context: Context, flags: Flags, arguments: list[str]) -> int:
     from sampan.cli.building.run import run as run_buildkit
 
     check_builder(context, flags)
@@ -60,14 +60,14 @@ def run(context: Context, flags: Flags, arguments: list[str]) -> int:
 
 
 def _warn_of_policy(context: Context, flags: Flags, source: str) -> None:
-    """buildx takes a policy beside the Dockerfile unasked; who has one must know that it isn't."""
+    """Warn that a policy beside the Dockerfile, which buildx would apply, is ignored."""
     path = f"{flags.text('file') or f'{source}/Dockerfile'}.rego"
     if os.path.isfile(path) and not flags.items("policy"):
         context.err(f"WARNING: {path} is not applied: build policies are not supported\n")
 
 
 BUILD = Command(
-    run,
+    run_build,
     "[OPTIONS] PATH | URL | -",
     flags=(
         Flag(
@@ -75,7 +75,7 @@ BUILD = Command(
             "",
             "list",
             'Add a custom host-to-IP mapping ("host:ip")',
-            check=checks.extra_host,
+            check=checks.parse_extra_host,
         ),
         Flag("allow", "", "strings", "Allow an entitlement (network.host, security.insecure)"),
         Flag("annotation", "", "list", "Add an annotation to the image (name=value)"),
@@ -104,7 +104,7 @@ BUILD = Command(
         Flag("force-rm", "", "bool", "Always remove intermediate containers"),
         Flag("iidfile", "", "string", "Write the image ID to the file"),
         Flag("isolation", "", "string", "Container isolation technology"),
-        Flag("label", "", "list", "Set metadata for an image", check=checks.label),
+        Flag("label", "", "list", "Set metadata for an image", check=checks.parse_label),
         Flag("load", "", "bool", "Also name the image in the engine"),
         Flag("metadata-file", "", "string", "Write the build's result as JSON to the file"),
         Flag("network", "", "string", "Networking mode of the RUN instructions", default="default"),
@@ -133,9 +133,9 @@ BUILD = Command(
         Flag("shm-size", "", "bytes", 'Size of "/dev/shm"'),
         Flag("squash", "", "bool", "Squash newly built layers into one", hidden=True),
         Flag("ssh", "", "list", "Agent or keys for RUN --mount (default|NAME[=SOCKET|KEY])"),
-        Flag("tag", "t", "list", "Name and optionally a tag (name:tag)", check=_tag),
+        Flag("tag", "t", "list", "Name and optionally a tag (name:tag)", check=_check_tag),
         Flag("target", "", "string", "Set the target build stage to build."),
-        Flag("ulimit", "", "ulimit", "Ulimit options", check=checks.ulimit),
+        Flag("ulimit", "", "ulimit", "Ulimit options", check=checks.parse_ulimit),
     ),
     least=1,
     most=1,

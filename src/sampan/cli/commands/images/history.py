@@ -1,13 +1,13 @@
-"""`history`: how an image came to be."""
+"""`history`: the steps that made an image."""
 
 from __future__ import annotations
 
 from sampan.cli.command import Command
-from sampan.cli.commands.images.tags import path
+from sampan.cli.commands.images.tags import image_path
 from sampan.cli.flags import Flag
-from sampan.cli.human import age, short_id, shorten, size3
+from sampan.cli.human import format_age, format_size, shorten, shorten_id
 from sampan.cli.output import Listing
-from sampan.cli.references import platform_query
+from sampan.cli.references import make_platform_query
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ COMMAND_WIDTH = 45
 FIELDS = ("ID", "CreatedSince", "CreatedBy", "Size", "Comment")
 
 
-def _created_at(step: dict[str, Any]) -> str:
+def _format_created_at(step: dict[str, Any]) -> str:
     import time
 
     if step["Created"] <= 0:
@@ -32,43 +32,45 @@ def _created_at(step: dict[str, Any]) -> str:
     )
 
 
-def _created_by(step: dict[str, Any], *, full: bool) -> str:
+def _format_created_by(step: dict[str, Any], *, full: bool) -> str:
     text = str(step["CreatedBy"]).replace("\t", " ")
     return text if full else shorten(text, COMMAND_WIDTH)
 
 
-def listing(*, full: bool, human: bool) -> Listing:
+def make_listing(*, full: bool, human: bool) -> Listing:
     columns: dict[str, Any] = {
-        "ID": ("IMAGE", lambda step: step["Id"] if full else short_id(step["Id"])),
-        "CreatedAt": ("CREATED AT", _created_at),
+        "ID": ("IMAGE", lambda step: step["Id"] if full else shorten_id(step["Id"])),
+        "CreatedAt": ("CREATED AT", _format_created_at),
         "CreatedSince": (
             "CREATED" if human else "CREATED AT",
             lambda step: (
-                (age(step["Created"]) if step["Created"] > 0 else "N/A")
+                (format_age(step["Created"]) if step["Created"] > 0 else "N/A")
                 if human
-                else _created_at(step)
+                else _format_created_at(step)
             ),
         ),
-        "CreatedBy": ("CREATED BY", lambda step: _created_by(step, full=full)),
-        "Size": ("SIZE", lambda step: size3(step["Size"]) if human else str(step["Size"])),
+        "CreatedBy": ("CREATED BY", lambda step: _format_created_by(step, full=full)),
+        "Size": ("SIZE", lambda step: format_size(step["Size"]) if human else str(step["Size"])),
         "Comment": ("COMMENT", lambda step: step["Comment"]),
     }
     return Listing(TYPE_NAME, columns, FIELDS)
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
-    steps = context.client.get(path(names[0], "/history"), platform_query(flags.text("platform")))
+def run_history(context: Context, flags: Flags, names: list[str]) -> int:
+    steps = context.client.get(
+        image_path(names[0], "/history"), make_platform_query(flags.text("platform"))
+    )
     full = flags.on("no-trunc")
     if flags.on("quiet") and flags.text("format") in {"", "table"}:
         for step in steps:
-            context.out((step["Id"] if full else short_id(step["Id"])) + "\n")
+            context.out((step["Id"] if full else shorten_id(step["Id"])) + "\n")
         return 0
-    context.out(listing(full=full, human=flags.on("human")).text(steps, flags.text("format")))
+    context.out(make_listing(full=full, human=flags.on("human")).text(steps, flags.text("format")))
     return 0
 
 
 HISTORY = Command(
-    run,
+    run_history,
     "[OPTIONS] IMAGE",
     flags=(
         Flag("format", "", "string", "Format output: table, json, or a Go template"),

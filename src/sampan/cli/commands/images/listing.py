@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.flags import Flag
-from sampan.cli.human import age, local_time, short_id, size3
+from sampan.cli.human import format_age, format_local_time, format_size, shorten_id
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
+from sampan.lib.units import human_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -26,8 +27,8 @@ def _split_tag(reference: str) -> tuple[str, str]:
     return (name, tag) if colon and "/" not in tag else (reference, NONE)
 
 
-def rows(images: list[Item], *, with_digests: bool = False) -> list[Item]:
-    """One item per (repository, tag), or per (repository, tag, digest)."""
+def list_rows(images: list[Item], *, with_digests: bool = False) -> list[Item]:
+    """Return one item for each (repository, tag), or for each (repository, tag, digest)."""
     found: list[Item] = []
     for image in images:
         tags = [_split_tag(tag) for tag in image.get("RepoTags") or () if tag != "<none>:<none>"]
@@ -53,29 +54,29 @@ def rows(images: list[Item], *, with_digests: bool = False) -> list[Item]:
     return found
 
 
-def _optional_size(value: Any) -> str:
-    return "N/A" if value is None or value < 0 else size4(value)
+def _format_optional_size(value: Any) -> str:
+    return "N/A" if value is None or value < 0 else human_size(value)
 
 
-def listing(*, full: bool, digests: bool = False) -> Listing:
+def make_listing(*, full: bool, digests: bool = False) -> Listing:
     columns: dict[str, Any] = {
-        "ID": ("IMAGE ID", lambda row: row["Id"] if full else short_id(row["Id"])),
+        "ID": ("IMAGE ID", lambda row: row["Id"] if full else shorten_id(row["Id"])),
         "Repository": ("REPOSITORY", lambda row: row["_name"][0]),
         "Tag": ("TAG", lambda row: row["_name"][1]),
         "Digest": ("DIGEST", lambda row: row["_name"][2]),
         "CreatedSince": (
             "CREATED",
-            lambda row: age(row["Created"]) if row["Created"] > 0 else "N/A",
+            lambda row: format_age(row["Created"]) if row["Created"] > 0 else "N/A",
         ),
-        "CreatedAt": ("CREATED AT", lambda row: local_time(row["Created"])),
-        "Size": ("SIZE", lambda row: size3(row["Size"])),
+        "CreatedAt": ("CREATED AT", lambda row: format_local_time(row["Created"])),
+        "Size": ("SIZE", lambda row: format_size(row["Size"])),
         "Containers": (
             "CONTAINERS",
             lambda row: "N/A" if row.get("Containers", -1) < 0 else str(row["Containers"]),
         ),
-        "VirtualSize": ("SIZE", lambda row: size4(row.get("VirtualSize") or row["Size"])),
-        "SharedSize": ("SHARED SIZE", lambda row: _optional_size(row.get("SharedSize"))),
-        "UniqueSize": ("UNIQUE SIZE", _unique_size),
+        "VirtualSize": ("SIZE", lambda row: human_size(row.get("VirtualSize") or row["Size"])),
+        "SharedSize": ("SHARED SIZE", lambda row: _format_optional_size(row.get("SharedSize"))),
+        "UniqueSize": ("UNIQUE SIZE", _format_unique_size),
     }
     fields = ["Repository", "Tag", "Digest", "ID", "CreatedSince", "Size"]
     if not digests:
@@ -83,17 +84,11 @@ def listing(*, full: bool, digests: bool = False) -> Listing:
     return Listing(TYPE_NAME, columns, fields)
 
 
-def size4(size_bytes: float) -> str:
-    from sampan.lib.units import human_size
-
-    return human_size(size_bytes)
-
-
-def _unique_size(row: Item) -> str:
+def _format_unique_size(row: Item) -> str:
     shared = row.get("SharedSize", -1)
     if shared is None or shared < 0:
         return "N/A"
-    return size4(row["Size"] - shared)
+    return human_size(row["Size"] - shared)
 
 
 def _show_tree(context: Context, query: list[tuple[str, str]], *, untagged: bool) -> int:
@@ -106,7 +101,7 @@ def _show_tree(context: Context, query: list[tuple[str, str]], *, untagged: bool
     return 0
 
 
-def run(context: Context, flags: Flags, arguments: list[str]) -> int:
+def run_images(context: Context, flags: Flags, arguments: list[str]) -> int:
     if flags.on("tree"):
         from sampan.cli.commands.images.tree import check_flags
 
@@ -125,16 +120,16 @@ def run(context: Context, flags: Flags, arguments: list[str]) -> int:
         format_text = context.config.text("imagesFormat")
     full, digests = flags.on("no-trunc"), flags.on("digests")
     if quiet and format_text in {"", "table"}:
-        for image in rows(images, with_digests=digests):
-            context.out((image["Id"] if full else short_id(image["Id"])) + "\n")
+        for image in list_rows(images, with_digests=digests):
+            context.out((image["Id"] if full else shorten_id(image["Id"])) + "\n")
         return 0
-    shown = listing(full=full, digests=digests)
-    context.out(shown.text(rows(images, with_digests=digests), format_text))
+    shown = make_listing(full=full, digests=digests)
+    context.out(shown.text(list_rows(images, with_digests=digests), format_text))
     return 0
 
 
 LS = Command(
-    run,
+    run_images,
     "[OPTIONS] [REPOSITORY[:TAG]]",
     flags=(
         Flag("all", "a", "bool", "Show all images (default hides intermediate images)"),

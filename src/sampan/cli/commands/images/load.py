@@ -8,7 +8,7 @@ from sampan.cli.archive import open_input, pieces, save_body
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
 from sampan.cli.progress import show_progress
-from sampan.cli.references import platform_query
+from sampan.cli.references import make_platform_query
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -16,12 +16,12 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def load(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_load(context: Context, flags: Flags, _arguments: list[str]) -> int:
     source = flags.text("input")
     if not source and sys.stdin.isatty():
         raise Exit(1, "requested load from stdin, but stdin is empty")
     quiet = flags.on("quiet") or not sys.stdout.isatty()
-    query = [("quiet", "1" if quiet else "0"), *platform_query(flags.text("platform"))]
+    query = [("quiet", "1" if quiet else "0"), *make_platform_query(flags.text("platform"))]
     with open_input(source or "-") as file:
         response = context.client.call(
             "POST",
@@ -37,16 +37,16 @@ def load(context: Context, flags: Flags, _arguments: list[str]) -> int:
     return 0
 
 
-def save(context: Context, flags: Flags, names: list[str]) -> int:
+def run_save(context: Context, flags: Flags, names: list[str]) -> int:
     target = flags.text("output")
     if not target and sys.stdout.isatty():
         raise Exit(1, "cowardly refusing to save to a terminal. Use the -o flag or redirect")
-    query = [("names", name) for name in names] + platform_query(flags.text("platform"))
+    query = [("names", name) for name in names] + make_platform_query(flags.text("platform"))
     save_body(context.client.call("GET", "/images/get", query=query), target)
     return 0
 
 
-def import_(context: Context, flags: Flags, words: list[str]) -> int:
+def run_import(context: Context, flags: Flags, words: list[str]) -> int:
     source = words[0]
     query = [("changes", change) for change in flags.items("change")]
     if flags.text("message"):
@@ -73,7 +73,7 @@ def import_(context: Context, flags: Flags, words: list[str]) -> int:
 
 
 LOAD = Command(
-    load,
+    run_load,
     "[OPTIONS]",
     flags=(
         Flag("input", "i", "string", "Read from tar archive file, instead of STDIN"),
@@ -82,7 +82,7 @@ LOAD = Command(
     ),
 )
 SAVE = Command(
-    save,
+    run_save,
     "[OPTIONS] IMAGE [IMAGE...]",
     flags=(
         Flag("output", "o", "string", "Write to a file, instead of STDOUT"),
@@ -92,7 +92,7 @@ SAVE = Command(
     most=None,
 )
 IMPORT = Command(
-    import_,
+    run_import,
     "[OPTIONS] file|URL|- [REPOSITORY[:TAG]]",
     flags=(
         Flag("change", "c", "list", "Apply Dockerfile instruction to the created image"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
-from sampan.cli.references import platform_json
+from sampan.cli.references import encode_platform
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 
@@ -14,33 +14,36 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def path(name: str, act: str = "") -> str:
+def image_path(name: str, act: str = "") -> str:
+    """Return the API path of an image, followed by `act`, such as "/tag"."""
     return f"/images/{quote(name, '/:@')}{act}"
 
 
-def tag(context: Context, _flags: Flags, names: list[str]) -> int:
-    from sampan.cli.references import BadReference, split
+def run_tag(context: Context, _flags: Flags, names: list[str]) -> int:
+    from sampan.cli.references import BadReference, split_reference
 
     source, target = names
     try:
-        repository, label = split(target)
+        repository, label = split_reference(target)
     except BadReference as error:
         raise Exit(
             1, f'Error parsing reference: "{target}" is not a valid repository/tag: {error}'
         ) from error
-    context.client.post(path(source, "/tag"), [("repo", repository), ("tag", label or "latest")])
+    context.client.post(
+        image_path(source, "/tag"), [("repo", repository), ("tag", label or "latest")]
+    )
     return 0
 
 
-def remove(context: Context, flags: Flags, names: list[str]) -> int:
+def run_rmi(context: Context, flags: Flags, names: list[str]) -> int:
     query = [("force", "1")] if flags.on("force") else []
     if flags.on("no-prune"):
         query.append(("noprune", "1"))
-    query += [("platforms", platform_json(each)) for each in flags.items("platform")]
+    query += [("platforms", encode_platform(each)) for each in flags.items("platform")]
     status = 0
     for name in names:
         try:
-            removed = context.client.delete(path(name), query)
+            removed = context.client.delete(image_path(name), query)
         except EngineError as error:
             context.err(error.message + "\n")
             if not (flags.on("force") and error.status == 404):
@@ -54,9 +57,9 @@ def remove(context: Context, flags: Flags, names: list[str]) -> int:
     return status
 
 
-TAG = Command(tag, "SOURCE_IMAGE[:TAG] TARGET_IMAGE[:TAG]", least=2, most=2)
+TAG = Command(run_tag, "SOURCE_IMAGE[:TAG] TARGET_IMAGE[:TAG]", least=2, most=2)
 RM = Command(
-    remove,
+    run_rmi,
     "[OPTIONS] IMAGE [IMAGE...]",
     flags=(
         Flag("force", "f", "bool", "Force removal of the image"),

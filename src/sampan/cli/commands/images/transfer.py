@@ -1,14 +1,14 @@
-"""`pull`: an image, or with -a all tags of a repository."""
+"""`pull` and `push`: an image, or with -a all tags of a repository."""
 
 from __future__ import annotations
 
 import sys
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.credentials import auth_header
+from sampan.cli.credentials import make_auth_header
 from sampan.cli.flags import Flag
 from sampan.cli.progress import show_progress
-from sampan.cli.references import join, platform_query, split
+from sampan.cli.references import join_reference, make_platform_query, split_reference
 from sampan.client.exchange import quote
 
 TYPE_CHECKING = False
@@ -18,16 +18,16 @@ if TYPE_CHECKING:
     from sampan.client.exchange import Response
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_pull(context: Context, flags: Flags, names: list[str]) -> int:
     name, label = read_name(context, flags, names[0])
     response = request_pull(context, name, label, flags.text("platform"))
     show_progress(context.client.objects(response), None if flags.on("quiet") else sys.stdout)
-    context.say(join(name, label))
+    context.say(join_reference(name, label))
     return 0
 
 
 PULL = Command(
-    run,
+    run_pull,
     "[OPTIONS] NAME[:TAG|@DIGEST]",
     flags=(
         Flag("all-tags", "a", "bool", "Download all tagged images in the repository"),
@@ -41,8 +41,8 @@ PULL = Command(
 
 
 def read_name(context: Context, flags: Flags, text: str) -> tuple[str, str]:
-    """The canonical name and the label that `pull` and `push` are asked for; "" with -a."""
-    name, label = split(text)
+    """Return the canonical name and the tag or digest to pull or push; the tag is "" with -a."""
+    name, label = split_reference(text)
     if flags.on("all-tags"):
         if label:
             raise Exit(1, "tag can't be used with --all-tags/-a")
@@ -57,31 +57,31 @@ def read_name(context: Context, flags: Flags, text: str) -> tuple[str, str]:
 def request_pull(context: Context, name: str, label: str, platform: str) -> Response:
     """Ask the engine to pull a canonical name; `label` is a tag, a digest, or "" for all tags."""
     query = [("fromImage", name), ("platform", platform.lower()), ("tag", label)]
-    headers = {"X-Registry-Auth": auth_header(context, name)}
+    headers = {"X-Registry-Auth": make_auth_header(context, name)}
     query = [(key, value) for key, value in query if value]
     return context.client.call("POST", "/images/create", query=query, headers=headers)
 
 
 def request_push(context: Context, name: str, label: str, platform: str = "") -> Response:
     """Ask the engine to push a canonical name; `label` is a tag, or "" for all tags."""
-    query = ([("tag", label)] if label else []) + platform_query(platform)
-    headers = {"X-Registry-Auth": auth_header(context, name)}
+    query = ([("tag", label)] if label else []) + make_platform_query(platform)
+    headers = {"X-Registry-Auth": make_auth_header(context, name)}
     path = f"/images/{quote(name, '/:')}/push"
     return context.client.call("POST", path, query=query, headers=headers)
 
 
-def push(context: Context, flags: Flags, names: list[str]) -> int:
+def run_push(context: Context, flags: Flags, names: list[str]) -> int:
     name, label = read_name(context, flags, names[0])
     quiet = flags.on("quiet")
     response = request_push(context, name, label, flags.text("platform"))
     show_progress(context.client.objects(response), None if quiet else sys.stdout)
     if quiet:
-        context.say(join(name, label))
+        context.say(join_reference(name, label))
     return 0
 
 
 PUSH = Command(
-    push,
+    run_push,
     "[OPTIONS] NAME[:TAG]",
     flags=(
         Flag("all-tags", "a", "bool", "Push all tags of an image to the repository"),

@@ -14,8 +14,8 @@ from __future__ import annotations
 import sys
 
 from sampan.cli.command import Exit
-from sampan.cli.human import short_id, size3
-from sampan.cli.terminal import size
+from sampan.cli.human import format_size, shorten_id
+from sampan.cli.terminal import get_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -37,25 +37,27 @@ _BOLD, _BLUE, _PLAIN = "\x1b[1m", "\x1b[34m\x1b[1m", "\x1b[0m"
 
 
 def check_flags(flags: Flags) -> None:
-    """Raises Exit."""
+    """Raise Exit for flags that `--tree` can't be combined with."""
     for name in _NAMELESS:
         if flags.given(name):
             raise Exit(1, f"--{name} is not yet supported with --tree")
 
 
 def render(images: list[Item], environment: Mapping[str, str]) -> str:
-    """The whole output; in colours, with a legend, for a terminal."""
-    columns = size(1)[1] if sys.stdout.isatty() else 0
-    blocks = sorted(map(_block, images), key=lambda rows: (rows[0][0] == UNTAGGED, rows[0][0]))
+    """Return the whole output; for a terminal with colours and a legend."""
+    columns = get_size(1)[1] if sys.stdout.isatty() else 0
+    blocks = sorted(
+        map(_list_image_rows, images), key=lambda rows: (rows[0][0] == UNTAGGED, rows[0][0])
+    )
     spaced = any(row[0].startswith(("├", "└")) for rows in blocks for row in rows)
     width = max(len(row[0]) for row in [_HEADINGS, *(row for rows in blocks for row in rows)])
     coloured = bool(columns) and "NO_COLOR" not in environment
     lines = [LEGEND.rjust(columns)] if columns else []
-    lines.append(_colour(_line(_HEADINGS, width), _BOLD if coloured else ""))
+    lines.append(_colour(_format_line(_HEADINGS, width), _BOLD if coloured else ""))
     for rows in blocks:
         for row in rows:
             is_name = not row[0].startswith(("├", "└"))
-            text = _line(row, width)
+            text = _format_line(row, width)
             lines.append(
                 _colour(text[:width], _BLUE if coloured and is_name else "") + text[width:]
             )
@@ -67,7 +69,7 @@ def _colour(text: str, colour: str) -> str:
     return f"{colour}{text}{_PLAIN}" if colour else text
 
 
-def _line(row: Row, width: int) -> str:
+def _format_line(row: Row, width: int) -> str:
     name, *cells = row
     if not cells:
         return name.ljust(width)
@@ -78,8 +80,8 @@ def _line(row: Row, width: int) -> str:
     return _GAP.join([name.ljust(width), identity, usage, content, extra])
 
 
-def _block(image: Item) -> list[Row]:
-    """An image's rows; the last of its names has the figures."""
+def _list_image_rows(image: Item) -> list[Row]:
+    """Return an image's rows: its names, the last one with the sizes, then its platforms."""
     manifests = image.get("Manifests") or []
     own = [one for one in manifests if one.get("Kind") == "image"]
     used = image.get("Containers", 0) > 0 or any(map(_is_used, own))
@@ -88,20 +90,26 @@ def _block(image: Item) -> list[Row]:
     *others, last = names or [UNTAGGED]
     return [
         *((name,) for name in others),
-        (last, short_id(image["Id"]), size3(image["Size"]), size3(content), "U" if used else ""),
-        *_platforms(own),
+        (
+            last,
+            shorten_id(image["Id"]),
+            format_size(image["Size"]),
+            format_size(content),
+            "U" if used else "",
+        ),
+        *_list_platform_rows(own),
     ]
 
 
-def _platforms(manifests: list[Item]) -> Iterator[Row]:
+def _list_platform_rows(manifests: list[Item]) -> Iterator[Row]:
     for one in manifests:
         branch = "└─" if one is manifests[-1] else "├─"
         sizes = one["Size"]
         yield (
-            f"{branch} {_platform(one['ImageData'].get('Platform') or {})}",
-            short_id(one["ID"]),
-            size3(sizes["Total"]),
-            size3(sizes["Content"]),
+            f"{branch} {_format_platform(one['ImageData'].get('Platform') or {})}",
+            shorten_id(one["ID"]),
+            format_size(sizes["Total"]),
+            format_size(sizes["Content"]),
             "U" if _is_used(one) else "",
         )
 
@@ -110,6 +118,6 @@ def _is_used(manifest: Item) -> bool:
     return bool((manifest.get("ImageData") or {}).get("Containers"))
 
 
-def _platform(found: Mapping[str, str]) -> str:
+def _format_platform(found: Mapping[str, str]) -> str:
     words = (found.get(name, "") for name in ("os", "architecture", "variant"))
     return "/".join(word for word in words if word)

@@ -1,1 +1,1 @@
-"""`buildx imagetools`: images in registries, looked at and put together without an engine."""
+"""`buildx imagetools`: inspects and combines images in registries, without an engine."""

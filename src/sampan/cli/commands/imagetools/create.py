@@ -13,7 +13,7 @@ from pathlib import Path
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON
 from sampan.cli.commands.imagetools.index import Combined, Entry, combine, read_annotation
-from sampan.cli.commands.imagetools.remote import Images, open_registries
+from sampan.cli.commands.imagetools.remote import RemoteImages, open_registries
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
 from sampan.lib.jsontext import NotJson, decode, encode_indented
@@ -22,19 +22,19 @@ from sampan.oci.reference import Reference, parse_reference
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
-    """A source as the user wrote it. `reference` is None for what is in the target's repository."""
+class SourceArgument:
+    """A source as the user wrote it; `reference` is None if it lies in the target's repository."""
 
     reference: Reference | None
     known: Entry
 
 
-def read_source(text: str) -> Wish:
-    """Raises Exit, InvalidReference."""
+def read_source(text: str) -> SourceArgument:
+    """Parse a reference, a digest or a JSON descriptor. Raises Exit, InvalidReference."""
     if text.startswith("sha256:"):
-        return Wish(None, {"digest": parse_digest(text)})
+        return SourceArgument(None, {"digest": parse_digest(text)})
     if not text.lstrip().startswith("{"):
-        return Wish(parse_reference(text).with_default_tag(), {})
+        return SourceArgument(parse_reference(text).with_default_tag(), {})
     try:
         known = decode(text)
     except NotJson as error:
@@ -44,10 +44,10 @@ def read_source(text: str) -> Wish:
     if "digest" not in known:
         raise Exit(1, "ERROR: invalid descriptor: digest is required")
     parse_digest(known["digest"])
-    return Wish(None, known)
+    return SourceArgument(None, known)
 
 
-def _read_sources(flags: Flags, names: list[str], tags: list[Reference]) -> list[Wish]:
+def _read_sources(flags: Flags, names: list[str], tags: list[Reference]) -> list[SourceArgument]:
     texts = []
     for name in flags.items("file"):
         try:
@@ -58,12 +58,12 @@ def _read_sources(flags: Flags, names: list[str], tags: list[Reference]) -> list
     if not wishes:
         raise Exit(1, "ERROR: no sources specified")
     if flags.on("append") and tags:
-        wishes.insert(0, Wish(tags[0], {}))
+        wishes.insert(0, SourceArgument(tags[0], {}))
     return wishes
 
 
-def _locate(wishes: list[Wish], tags: list[Reference]) -> list[Reference]:
-    """Where each source is. Raises Exit when that can't be told."""
+def _locate(wishes: list[SourceArgument], tags: list[Reference]) -> list[Reference]:
+    """Return a full reference for each source. Raises Exit if its repository is ambiguous."""
     named = [wish.reference for wish in wishes if wish.reference is not None]
     repositories = {one.name for one in [*named, *tags]}
     found = []
@@ -78,7 +78,7 @@ def _locate(wishes: list[Wish], tags: list[Reference]) -> list[Reference]:
     return found
 
 
-def create(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_imagetools_create(context: Context, flags: Flags, names: list[str]) -> int:
     tags = [parse_reference(tag).with_default_tag() for tag in flags.items("tag")]
     if not tags and not flags.on("dry-run"):
         raise Exit(1, "ERROR: can't push with no tags specified, please set --tag or --dry-run")
@@ -108,7 +108,7 @@ def create(context: Context, flags: Flags, names: list[str]) -> int:
 
 async def _push(
     context: Context,
-    images: Images,
+    images: RemoteImages,
     found: Combined,
     places: list[Reference],
     tags: list[Reference],
@@ -133,7 +133,7 @@ def _write_metadata(path: str, found: Combined, tags: list[Reference]) -> None:
 
 
 CREATE = Command(
-    create,
+    run_buildx_imagetools_create,
     "[OPTIONS] [SOURCE...]",
     flags=(
         *COMMON,

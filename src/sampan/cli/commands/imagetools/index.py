@@ -27,7 +27,7 @@ _ANNOTATION = re.compile(r"(?:([\w-]+)(?:\[([^\]]*)\])?:)?([^=]+)=(.*)", re.DOTA
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class IndexSource:
     """An image or index: its descriptor (with a platform if it is an image), and its bytes."""
 
     entry: Entry
@@ -36,7 +36,7 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class Combined:
-    """`parts` are the entries to copy, each with the number of the source that has it."""
+    """The new index. `parts` are the entries to copy, each with the number of its source."""
 
     entry: Entry
     data: bytes
@@ -45,7 +45,7 @@ class Combined:
 
 @dataclass(frozen=True, slots=True)
 class Annotation:
-    """For the index, or for its entries (those of a `platform`)."""
+    """An annotation for the index, or for its entries (of one `platform`, if given)."""
 
     name: str
     value: str
@@ -57,13 +57,13 @@ def is_index(entry: Entry) -> bool:
     return entry["mediaType"] in mediatypes.INDEXES
 
 
-def platform_of(entry: Entry) -> Platform | None:
+def get_platform(entry: Entry) -> Platform | None:
     found = entry.get("platform")
     return None if found is None else msgspec.convert(found, Platform)
 
 
 def read_annotation(text: str) -> Annotation:
-    """Raises InvalidArgument, Unsupported."""
+    """Parse the value of `--annotation`. Raises InvalidArgument, Unsupported."""
     match = _ANNOTATION.fullmatch(text)
     if match is None:
         raise InvalidArgument(f'invalid annotation "{text}", expected key=value')
@@ -74,13 +74,13 @@ def read_annotation(text: str) -> Annotation:
 
 
 def combine(
-    sources: Sequence[Source],
+    sources: Sequence[IndexSource],
     annotations: Sequence[Annotation] = (),
     platforms: Sequence[str] = (),
     *,
     prefer_index: bool = True,
 ) -> Combined:
-    """Raises NotFound if no image is for these `platforms`."""
+    """Combine the sources' images into one index. Raises NotFound if none is for `platforms`."""
     first = sources[0].entry
     keeps_bytes = len(sources) == 1 and not annotations and (is_index(first) or not prefer_index)
     found = dict(_list_entries(sources))
@@ -101,8 +101,8 @@ def combine(
     return Combined(described, data, parts)
 
 
-def _list_entries(sources: Sequence[Source]) -> Iterator[tuple[str, tuple[Entry, int]]]:
-    """By digest; of equal ones the last counts, at the first's place."""
+def _list_entries(sources: Sequence[IndexSource]) -> Iterator[tuple[str, tuple[Entry, int]]]:
+    """Yield the digest, descriptor and source number of each image in the sources."""
     for number, source in enumerate(sources):
         inner = decode(source.data)["manifests"] if is_index(source.entry) else [source.entry]
         for entry in inner:
@@ -110,20 +110,22 @@ def _list_entries(sources: Sequence[Source]) -> Iterator[tuple[str, tuple[Entry,
 
 
 def _choose(entries: Sequence[Entry], wanted: Sequence[Platform]) -> list[Entry]:
-    """Attestations stay with what they are about."""
+    """Return the entries for the wanted platforms, with their attestations."""
     if not wanted:
         return list(entries)
-    fitting = {entry["digest"] for entry in entries if _serves(entry, wanted)}
-    subjects = {entry["digest"]: _subject(entry) or entry["digest"] for entry in entries}
+    fitting = {entry["digest"] for entry in entries if _is_for_platform(entry, wanted)}
+    subjects = {
+        entry["digest"]: _get_attested_digest(entry) or entry["digest"] for entry in entries
+    }
     return [entry for entry in entries if subjects[entry["digest"]] in fitting]
 
 
-def _serves(entry: Entry, wanted: Sequence[Platform]) -> bool:
-    offered = platform_of(entry)
+def _is_for_platform(entry: Entry, wanted: Sequence[Platform]) -> bool:
+    offered = get_platform(entry)
     return offered is None or any(serves(offered, one) for one in wanted)
 
 
-def _subject(entry: Entry) -> str:
+def _get_attested_digest(entry: Entry) -> str:
     annotations: Mapping[str, str] = entry.get("annotations") or {}
     return annotations.get(REFERENCE_DIGEST, "") if REFERENCE_TYPE in annotations else ""
 
@@ -134,6 +136,6 @@ def _annotate(index: Entry, annotations: Sequence[Annotation]) -> None:
         index["annotations"] = own
     for entry in index["manifests"]:
         for one in annotations:
-            if one.on_index or one.platform not in {"", str(platform_of(entry) or "")}:
+            if one.on_index or one.platform not in {"", str(get_platform(entry) or "")}:
                 continue
             entry["annotations"] = {**(entry.get("annotations") or {}), one.name: one.value}

@@ -1,7 +1,7 @@
-"""`buildx imagetools inspect`: what a name in a registry leads to.
+"""`buildx imagetools inspect`: the manifest or index behind a name in a registry.
 
 A template has `.Name`, `.Manifest`, `.Image`, `.SBOM` and `.Provenance`; the last three by platform
-("linux/amd64") where there are several. What it doesn't name isn't fetched.
+("linux/amd64") where there are several. They are fetched only if the template may use them.
 """
 
 import asyncio
@@ -10,7 +10,7 @@ from typing import Any
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildx.common import COMMON
-from sampan.cli.commands.imagetools.index import REFERENCE_DIGEST, is_index, platform_of
+from sampan.cli.commands.imagetools.index import REFERENCE_DIGEST, get_platform, is_index
 from sampan.cli.commands.imagetools.remote import open_registries
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
@@ -50,23 +50,27 @@ _IMAGE = (  # of a configuration; older ones have more
 _MAPS = frozenset({"annotations", "Labels", "ExposedPorts", "Volumes"})
 
 
-def inspect(context: Context, flags: Flags, names: list[str]) -> int:
+def run_buildx_imagetools_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     format_text = flags.text("format")
     if format_text and flags.on("raw"):
         raise Exit(1, "ERROR: format and raw cannot be used together")
     reference = parse_reference(names[0]).with_default_tag()
-    context.out(asyncio.run(_tell(context, reference, format_text, raw=flags.on("raw"))))
+    context.out(
+        asyncio.run(_describe_reference(context, reference, format_text, raw=flags.on("raw")))
+    )
     return 0
 
 
-async def _tell(context: Context, reference: Reference, format_text: str, *, raw: bool) -> str:
+async def _describe_reference(
+    context: Context, reference: Reference, format_text: str, *, raw: bool
+) -> str:
     async with open_registries(context) as images:
         repository, blob = await images.find(reference)
         if raw:
             return blob.data.decode()
         if format_text.replace(" ", "") in {"", "{{.Manifest}}"}:
-            return _show(reference, blob)
-        shown = {"name": str(reference), "manifest": _manifest(blob)}
+            return _format_manifest(reference, blob)
+        shown = {"name": str(reference), "manifest": _describe_manifest(blob)}
         named: Document = {"Name": shown["name"], "Manifest": shown["manifest"]}
         if not _TOP.search(format_text) or _PARTS.search(format_text):
             parts = await _Parts(repository, blob).load()
@@ -88,7 +92,7 @@ def _indent(value: object) -> str:
     return encode_indented(decode(to_json(value)), "  ")
 
 
-def _show(reference: Reference, blob: Blob) -> str:
+def _format_manifest(reference: Reference, blob: Blob) -> str:
     kind, digest = blob.descriptor.mediaType, blob.descriptor.digest
     text = f"Name:      {reference}\nMediaType: {kind}\nDigest:    {digest}\n"
     document = decode(blob.data)
@@ -97,65 +101,66 @@ def _show(reference: Reference, blob: Blob) -> str:
     entries: list[Document] = document["manifests"]
     lines = [f"{text}           \nManifests: \n"]
     for number, entry in enumerate(entries):
-        longest = "Annotations:" if any(map(_annotations, entries[number:])) else "MediaType:"
+        longest = "Annotations:" if any(map(_get_annotations, entries[number:])) else "MediaType:"
         lines.append(" " * (len(longest) + 3) + "\n" if number else "")
-        lines.append(_show_entry(reference, entry, len(longest)))
+        lines.append(_format_entry(reference, entry, len(longest)))
     return "".join(lines)
 
 
-def _annotations(entry: Document) -> dict[str, str]:
+def _get_annotations(entry: Document) -> dict[str, str]:
     return entry.get("annotations") or {}
 
 
-def _show_entry(reference: Reference, entry: Document, width: int) -> str:
+def _format_entry(reference: Reference, entry: Document, width: int) -> str:
     facts = {
         "Name": f"{reference}@{entry['digest']}",
         "MediaType": entry["mediaType"],
-        "Platform": str(platform_of(entry) or ""),
+        "Platform": str(get_platform(entry) or ""),
         "OSVersion": (entry.get("platform") or {}).get("os.version", ""),
         "URLs": ", ".join(entry.get("urls") or ()),
     }
     text = "".join(f"  {name + ':':<{width}} {value}\n" for name, value in facts.items() if value)
-    if annotations := _annotations(entry):
+    if annotations := _get_annotations(entry):
         longest = max(map(len, annotations)) + 1
         lines = (f"    {name + ':':<{longest}} {value}\n" for name, value in annotations.items())
         text += "  Annotations: \n" + "".join(lines)
     return text
 
 
-def _as_go(value: object, key: str = "") -> object:
-    """JSON objects as structs, whose members have Go's names, too."""
+def _to_go_struct(value: object, key: str = "") -> object:
+    """Convert JSON objects to structs whose members also have their Go names."""
     if isinstance(value, list):
-        return [_as_go(one) for one in value]
+        return [_to_go_struct(one) for one in value]
     if not isinstance(value, dict) or key in _MAPS:
         return value
-    members = {name: _as_go(one, name) for name, one in value.items()}
+    members = {name: _to_go_struct(one, name) for name, one in value.items()}
     names = {_GO_NAMES.get(name, name[:1].upper() + name[1:]): name for name in members}
     return GoStruct(members, {go: members[name] for go, name in names.items()})
 
 
-def _manifest(blob: Blob) -> object:
+def _describe_manifest(blob: Blob) -> object:
     described = blob.descriptor
     facts = {"mediaType": described.mediaType, "digest": described.digest, "size": described.size}
     document = decode(blob.data)
     if "manifests" not in document:
-        return _as_go(facts)
+        return _to_go_struct(facts)
     rest = {name: document[name] for name in ("manifests", "annotations") if name in document}
-    return _as_go({"schemaVersion": 2, **facts, **rest})
+    return _to_go_struct({"schemaVersion": 2, **facts, **rest})
 
 
 class _Parts:
-    """The images of a name, with what is attested of them."""
+    """The images behind a name, with their attestations."""
 
     def __init__(self, repository: Repository, blob: Blob) -> None:
         self._repository = repository
         self._blob = blob
 
     async def load(self) -> Document:
+        """Fetch `Image`, `SBOM` and `Provenance`; by platform if there are several images."""
         found: dict[str, Document] = {}
         entries = decode(self._blob.data).get("manifests") or [{"digest": ""}]
         for entry in entries:
-            if REFERENCE_DIGEST in _annotations(entry):
+            if REFERENCE_DIGEST in _get_annotations(entry):
                 continue
             blob = await self._fetch(entry["digest"])
             if is_index({"mediaType": blob.descriptor.mediaType}):
@@ -163,8 +168,8 @@ class _Parts:
             whole = await self._read(decode(blob.data)["config"])
             config = {name: whole[name] for name in _IMAGE if name in whole}
             told = [one for one in entries if _is_about(one, entry["digest"])]
-            platform = str(platform_of({"platform": _pick_platform(config)}) or "")
-            found[platform] = {"Image": _as_go(config), **await self._load_attested(told)}
+            platform = str(get_platform({"platform": _pick_platform(config)}) or "")
+            found[platform] = {"Image": _to_go_struct(config), **await self._load_attested(told)}
         if len(found) == 1:
             return next(iter(found.values()))
         kinds = ("Image", "SBOM", "Provenance")
@@ -196,7 +201,7 @@ class _Parts:
 
 
 def _is_about(entry: Document, digest: str) -> bool:
-    return bool(digest) and _annotations(entry).get(REFERENCE_DIGEST) == digest
+    return bool(digest) and _get_annotations(entry).get(REFERENCE_DIGEST) == digest
 
 
 def _pick_platform(config: Document) -> Document:
@@ -204,7 +209,7 @@ def _pick_platform(config: Document) -> Document:
 
 
 INSPECT = Command(
-    inspect,
+    run_buildx_imagetools_inspect,
     "[OPTIONS] NAME",
     flags=(
         *COMMON,

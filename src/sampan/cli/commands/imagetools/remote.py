@@ -1,6 +1,7 @@
-"""What `imagetools` asks of registries: documents, and copies between repositories.
+"""The registry client of `imagetools` and `manifest`, with the user's own credentials.
 
-A copy goes through this machine only where the registry can't mount the blob from the source.
+The engine has no part in it. A blob is copied through this machine only if the registry can't mount
+it from the source.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
@@ -8,9 +9,9 @@ from contextlib import asynccontextmanager
 
 import msgspec
 
-from sampan.cli.commands.imagetools.index import Entry, Source
+from sampan.cli.commands.imagetools.index import Entry, IndexSource
 from sampan.cli.context import Context
-from sampan.cli.credentials import credentials_for
+from sampan.cli.credentials import find_credentials
 from sampan.lib.jsontext import NotJson, decode
 from sampan.lib.proxies import read_proxies
 from sampan.lib.workers import Workers
@@ -26,32 +27,34 @@ from sampan.registry.resolver import Blob, Resolver, fetch_manifest, fetch_small
 from sampan.registry.settings import RegistrySettings
 
 
-class Images:
-    """See `open_registries`."""
+class RemoteImages:
+    """Images in registries; `open_registries` makes one."""
 
     def __init__(self, context: Context, registries: Registries) -> None:
         self._context = context
         self._registries = registries
 
     async def find(self, reference: Reference) -> tuple[Repository, Blob]:
-        """Raises NotFound, and what the registry says."""
+        """Fetch the manifest or index of a reference. Raises NotFound, and the registry's
+        errors.
+        """
         resolver = Resolver(self._registries)
         return await resolver.top(
-            reference, credentials=credentials_for(self._context.config, reference)
+            reference, credentials=find_credentials(self._context.config, reference)
         )
 
-    async def source(self, reference: Reference, known: Entry) -> Source:
-        """`known` is what the user said of it: it counts."""
+    async def source(self, reference: Reference, known: Entry) -> IndexSource:
+        """Fetch a source for an index; the user's fields in `known` override its descriptor's."""
         repository, blob = await self.find(reference)
         entry: Entry = {**msgspec.to_builtins(blob.descriptor), **known}
         if blob.descriptor.mediaType in MANIFESTS:
             entry["platform"] = {
-                **await self._platform(repository, blob),
+                **await self._read_platform(repository, blob),
                 **entry.get("platform", {}),
             }
-        return Source(entry, blob.data)
+        return IndexSource(entry, blob.data)
 
-    async def _platform(self, repository: Repository, blob: Blob) -> dict[str, str]:
+    async def _read_platform(self, repository: Repository, blob: Blob) -> dict[str, str]:
         config = await self.config(repository, blob.data)
         try:
             platform = normalise(msgspec.convert(config, Platform))
@@ -61,7 +64,7 @@ class Images:
 
     @staticmethod
     async def config(repository: Repository, manifest: bytes) -> dict[str, object]:
-        """An image's configuration, {} for what has none."""
+        """Fetch an image's configuration; return {} for an index or an artifact without one."""
         parsed = parse_manifest(manifest)
         if isinstance(parsed, Index):
             return {}
@@ -83,7 +86,7 @@ class Images:
         await pusher.put_manifest(target.tag or "latest", data, media_type)
 
     async def _open_pusher(self, target: Reference) -> BlobPusher:
-        credentials = credentials_for(self._context.config, target)
+        credentials = find_credentials(self._context.config, target)
         repository = await self._registries.repository(target, credentials, actions=PUSH)
         return BlobPusher(repository, Workers())
 
@@ -91,19 +94,19 @@ class Images:
 @asynccontextmanager
 async def open_registries(
     context: Context, insecure: Sequence[Reference] = ()
-) -> AsyncIterator[Images]:
+) -> AsyncIterator[RemoteImages]:
     """Open connections to registries: with TLS, except on loopback and to those of `insecure`."""
     domains = tuple({reference.domain for reference in insecure})
     proxies = read_proxies(context.environment)
     registries = Registries(RegistrySettings(insecure=domains, proxies=proxies))
     try:
-        yield Images(context, registries)
+        yield RemoteImages(context, registries)
     finally:
         await registries.close()
 
 
 async def _copy(theirs: Repository, ours: BlobPusher, digest: Digest, mounts: str) -> None:
-    """`mounts`: the source's path at the target's registry, if it is there."""
+    """Copy a manifest with all it refers to; try to mount blobs from the repository `mounts`."""
     if await ours.has_manifest(digest):
         return
     blob = await fetch_manifest(theirs, digest)

@@ -1,9 +1,9 @@
-"""Manifest lists in the making, as files of the client, in the layout of Docker's client.
+"""Manifest lists that aren't pushed yet, in the files of Docker's client.
 
     <configuration>/manifests/<list>/<image>      one JSON document for each image of a list
 
-Names are references with "_" for "/" and "-" for ":". A list is the folder: its images come in the
-order of these names. What goes to a registry is made of them by `document`.
+Names are references with "_" for "/" and "-" for ":". A list is a folder, and its images come in
+the order of their names.
 """
 
 import json
@@ -54,8 +54,7 @@ class UnknownPlatform(InvalidArgument):
 
 
 class ImageManifest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One image of a list. `Raw` are the manifest's bytes; one of the last two is the same as
-    fields, by the family of its type."""
+    """One image of a list. `Raw` is its manifest; one of the last two members has it decoded."""
 
     Ref: str
     Descriptor: Descriptor
@@ -68,8 +67,10 @@ class ImageManifest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
         return self.SchemaV2Manifest or self.OCIManifest or {}
 
 
-def image_manifest(name: str, described: Descriptor, raw: bytes, parsed: Manifest) -> ImageManifest:
-    """`described` has the platform, `parsed` what `raw` says."""
+def make_image_manifest(
+    name: str, described: Descriptor, raw: bytes, parsed: Manifest
+) -> ImageManifest:
+    """Return a list's entry; `described` has the platform, and `parsed` is `raw` decoded."""
     fields = msgspec.to_builtins(parsed)
     is_oci = described.mediaType == mediatypes.OCI_MANIFEST
     kept = ("schemaVersion", "mediaType", "config", "layers", *(("annotations",) if is_oci else ()))
@@ -84,13 +85,13 @@ def image_manifest(name: str, described: Descriptor, raw: bytes, parsed: Manifes
 
 
 def check_platform(platform: Platform) -> None:
-    """Raises UnknownPlatform."""
+    """Raise UnknownPlatform for a system and architecture that Docker's client refuses."""
     if platform.architecture not in _PROCESSORS.get(platform.os, "").split():
         raise UnknownPlatform(platform)
 
 
-class Entry(msgspec.Struct, frozen=True, kw_only=True):
-    """Of a registry's list: a digest of any algorithm, as nobody fetches it."""
+class ListedManifest(msgspec.Struct, frozen=True, kw_only=True):
+    """An entry of a list in a registry; it isn't fetched, so any digest algorithm will do."""
 
     mediaType: str
     size: int
@@ -99,11 +100,11 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Listed(msgspec.Struct, frozen=True, kw_only=True):
-    manifests: tuple[Entry, ...]
+    manifests: tuple[ListedManifest, ...]
 
 
-def document(entries: Iterable[Descriptor | Entry]) -> tuple[str, bytes]:
-    """The type of the list and its bytes, as Docker's client writes them."""
+def encode_list(entries: Iterable[Descriptor | ListedManifest]) -> tuple[str, bytes]:
+    """Return the media type and the bytes of a list, as Docker's client writes them."""
     found = list(entries)
     is_oci = bool(found) and found[0].mediaType == mediatypes.OCI_MANIFEST
     media_type = mediatypes.OCI_INDEX if is_oci else mediatypes.DOCKER_INDEX
@@ -112,7 +113,7 @@ def document(entries: Iterable[Descriptor | Entry]) -> tuple[str, bytes]:
             "mediaType": entry.mediaType,
             "size": entry.size,
             "digest": entry.digest,
-            "platform": _platform(entry.platform or Platform()),
+            "platform": _encode_platform(entry.platform or Platform()),
         }
         for entry in found
     ]
@@ -120,8 +121,8 @@ def document(entries: Iterable[Descriptor | Entry]) -> tuple[str, bytes]:
     return media_type, json.dumps(whole, indent=3, ensure_ascii=False).encode()
 
 
-def _platform(platform: Platform) -> dict[str, Any]:
-    """Always with its first two members."""
+def _encode_platform(platform: Platform) -> dict[str, Any]:
+    """Return a platform as JSON, with architecture and os even if they are empty."""
     named: dict[str, Any] = msgspec.to_builtins(platform)
     return {"architecture": platform.architecture, "os": platform.os, **named}
 
@@ -133,36 +134,36 @@ class ManifestLists:
         self._root = configuration / "manifests"
 
     def names(self, chosen: Reference) -> list[str]:
-        folder = self._folder(chosen)
+        folder = self._get_folder(chosen)
         if not folder.is_dir():
             return []
         return sorted(path.name for path in folder.iterdir() if not path.name.startswith("."))
 
     def images(self, chosen: Reference) -> list[ImageManifest]:
-        """Empty: there is no such list."""
-        return [_read(self._folder(chosen) / name) for name in self.names(chosen)]
+        """Return a list's images; none if there is no such list."""
+        return [_read(self._get_folder(chosen) / name) for name in self.names(chosen)]
 
     def find(self, chosen: Reference, image: Reference) -> ImageManifest | None:
-        path = self._folder(chosen) / _file_name(image)
+        path = self._get_folder(chosen) / _make_file_name(image)
         return _read(path) if path.exists() else None
 
     def put(self, chosen: Reference, image: Reference, manifest: ImageManifest) -> None:
-        folder = self._folder(chosen)
+        folder = self._get_folder(chosen)
         folder.mkdir(parents=True, exist_ok=True, mode=0o755)
-        write_atomic(folder / _file_name(image), msgspec.json.encode(manifest))
+        write_atomic(folder / _make_file_name(image), msgspec.json.encode(manifest))
 
     def remove(self, chosen: Reference) -> None:
-        """Raises NoSuchManifest."""
-        folder = self._folder(chosen)
+        """Remove a list. Raises NoSuchManifest."""
+        folder = self._get_folder(chosen)
         if not folder.is_dir():
             raise NoSuchManifest(chosen)
         shutil.rmtree(folder)
 
-    def _folder(self, chosen: Reference) -> Path:
-        return self._root / _file_name(chosen)
+    def _get_folder(self, chosen: Reference) -> Path:
+        return self._root / _make_file_name(chosen)
 
 
-def _file_name(reference: Reference) -> str:
+def _make_file_name(reference: Reference) -> str:
     return str(reference).replace(":", "-").replace("/", "_")
 
 

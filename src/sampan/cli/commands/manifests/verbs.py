@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.imagetools.remote import Images, open_registries
+from sampan.cli.commands.imagetools.remote import RemoteImages, open_registries
 from sampan.cli.commands.manifests.lists import (
     ImageManifest,
     Listed,
@@ -22,8 +22,8 @@ from sampan.cli.commands.manifests.lists import (
     NoSuchManifest,
     NotInList,
     check_platform,
-    document,
-    image_manifest,
+    encode_list,
+    make_image_manifest,
 )
 from sampan.cli.context import Context
 from sampan.cli.flags import Flag, Flags
@@ -38,15 +38,15 @@ from sampan.registry.resolver import Blob, fetch_manifest, fetch_small
 _INSECURE = "Allow communication with an insecure registry"
 
 
-def _reference(text: str) -> Reference:
+def _parse_name(text: str) -> Reference:
     return parse_reference(text).with_default_tag()
 
 
-def _lists(context: Context) -> ManifestLists:
+def _open_lists(context: Context) -> ManifestLists:
     return ManifestLists(Path(context.config.path).parent)
 
 
-async def _find(remote: Images, reference: Reference) -> tuple[Repository, Blob]:
+async def _find(remote: RemoteImages, reference: Reference) -> tuple[Repository, Blob]:
     try:
         return await remote.find(reference)
     except NotFound as error:
@@ -65,14 +65,14 @@ async def _describe(
         with suppress(msgspec.MsgspecError):  # an artifact's configuration names none
             platform = msgspec.json.decode(config, type=Platform)
     described = msgspec.structs.replace(blob.descriptor, platform=platform or Platform())
-    return image_manifest(name, described, blob.data, parsed)
+    return make_image_manifest(name, described, blob.data, parsed)
 
 
-def create(context: Context, flags: Flags, names: list[str]) -> int:
-    lists, chosen = _lists(context), _reference(names[0])
+def run_manifest_create(context: Context, flags: Flags, names: list[str]) -> int:
+    lists, chosen = _open_lists(context), _parse_name(names[0])
     if lists.names(chosen) and not flags.on("amend"):
         raise Exit(1, "refusing to amend an existing manifest list with no --amend flag")
-    images = [_reference(name) for name in names[1:]]
+    images = [_parse_name(name) for name in names[1:]]
     unknown = [image for image in images if lists.find(chosen, image) is None]
 
     async def fetch() -> list[ImageManifest]:
@@ -85,9 +85,9 @@ def create(context: Context, flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def annotate(context: Context, flags: Flags, names: list[str]) -> int:
-    lists = _lists(context)
-    chosen, image = map(_reference, names)
+def run_manifest_annotate(context: Context, flags: Flags, names: list[str]) -> int:
+    lists = _open_lists(context)
+    chosen, image = map(_parse_name, names)
     manifest = lists.find(chosen, image)
     if manifest is None:
         raise NotInList(image, chosen)
@@ -107,19 +107,19 @@ def annotate(context: Context, flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def inspect(context: Context, flags: Flags, names: list[str]) -> int:
-    lists, verbose = _lists(context), flags.on("verbose")
+def run_manifest_inspect(context: Context, flags: Flags, names: list[str]) -> int:
+    lists, verbose = _open_lists(context), flags.on("verbose")
     if len(names) > 1:
-        chosen, image = map(_reference, names)
+        chosen, image = map(_parse_name, names)
         manifest = lists.find(chosen, image)
         if manifest is None:
             raise NoSuchManifest(image)
         _show_image(context, manifest, verbose=verbose)
         return 0
-    reference = _reference(names[0])
+    reference = _parse_name(names[0])
     images = lists.images(reference)
     if images:
-        whole = document(one.Descriptor for one in images)[1]
+        whole = encode_list(one.Descriptor for one in images)[1]
         _show_list(context, whole, images, verbose=verbose)
         return 0
 
@@ -141,28 +141,28 @@ async def _show_remote(context: Context, flags: Flags, reference: Reference) -> 
             found = await fetch_manifest(repository, entry.digest, expected=entry)
             name = f"{reference.name}:{reference.tag}@{entry.digest}"
             images.append(await _describe(name, repository, found, entry.platform))
-    whole = document(msgspec.json.decode(blob.data, type=Listed).manifests)[1]
+    whole = encode_list(msgspec.json.decode(blob.data, type=Listed).manifests)[1]
     _show_list(context, whole, images, verbose=verbose)
 
 
 def _show_image(context: Context, manifest: ImageManifest, *, verbose: bool) -> None:
     shown = msgspec.to_builtins(manifest) if verbose else manifest.fields
-    context.say(_indented(shown))
+    context.say(_format_json(shown))
 
 
 def _show_list(
     context: Context, whole: bytes, images: Iterable[ImageManifest], *, verbose: bool
 ) -> None:
-    context.say(_indented(msgspec.to_builtins(list(images))) if verbose else whole.decode())
+    context.say(_format_json(msgspec.to_builtins(list(images))) if verbose else whole.decode())
 
 
-def _indented(value: Any) -> str:
+def _format_json(value: Any) -> str:
     return json.dumps(value, indent="\t", ensure_ascii=False)
 
 
-def push(context: Context, flags: Flags, names: list[str]) -> int:
-    lists, chosen = _lists(context), _reference(names[0])
-    images = [(_reference(one.Ref), one) for one in lists.images(chosen)]
+def run_manifest_push(context: Context, flags: Flags, names: list[str]) -> int:
+    lists, chosen = _open_lists(context), _parse_name(names[0])
+    images = [(_parse_name(one.Ref), one) for one in lists.images(chosen)]
     if not images:
         raise NoSuchManifest(chosen)
     for source, _ in images:
@@ -177,7 +177,7 @@ def push(context: Context, flags: Flags, names: list[str]) -> int:
                     digest = image.Descriptor.digest
                     await remote.copy(digest, source, chosen)
                     context.say(f"Pushed ref {chosen.name}@{digest} with digest: {digest}")
-            media_type, data = document(image.Descriptor for _, image in images)
+            media_type, data = encode_list(image.Descriptor for _, image in images)
             await remote.put(chosen, data, media_type)
             context.say(sha256_of(data))
 
@@ -187,12 +187,12 @@ def push(context: Context, flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def remove(context: Context, flags: Flags, names: list[str]) -> int:
+def run_manifest_rm(context: Context, flags: Flags, names: list[str]) -> int:
     del flags
-    lists, failures = _lists(context), []
+    lists, failures = _open_lists(context), []
     for name in names:
         try:
-            lists.remove(_reference(name))
+            lists.remove(_parse_name(name))
         except NoSuchManifest as error:
             failures.append(error.message)
     if failures:
@@ -201,7 +201,7 @@ def remove(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 CREATE = Command(
-    create,
+    run_manifest_create,
     "MANIFEST_LIST MANIFEST [MANIFEST...]",
     flags=(
         Flag("amend", "a", "bool", "Amend an existing manifest list"),
@@ -211,7 +211,7 @@ CREATE = Command(
     most=None,
 )
 ANNOTATE = Command(
-    annotate,
+    run_manifest_annotate,
     "[OPTIONS] MANIFEST_LIST MANIFEST",
     flags=(
         Flag("arch", "", "string", "Set architecture"),
@@ -224,7 +224,7 @@ ANNOTATE = Command(
     most=2,
 )
 INSPECT = Command(
-    inspect,
+    run_manifest_inspect,
     "[OPTIONS] [MANIFEST_LIST] MANIFEST",
     flags=(
         Flag("insecure", "", "bool", _INSECURE),
@@ -234,7 +234,7 @@ INSPECT = Command(
     most=2,
 )
 PUSH = Command(
-    push,
+    run_manifest_push,
     "[OPTIONS] MANIFEST_LIST",
     flags=(
         Flag("insecure", "", "bool", "Allow push to an insecure registry"),
@@ -244,7 +244,7 @@ PUSH = Command(
     most=1,
 )
 RM = Command(
-    remove,
+    run_manifest_rm,
     "MANIFEST_LIST [MANIFEST_LIST...]",
     least=1,
     most=None,

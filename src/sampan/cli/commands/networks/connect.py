@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
-from sampan.cli.commands.networks.listing import path
+from sampan.cli.commands.networks.listing import network_path
 from sampan.cli.flags import Flag
 
 TYPE_CHECKING = False
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def connect(context: Context, flags: Flags, words: list[str]) -> int:
+def run_network_connect(context: Context, flags: Flags, words: list[str]) -> int:
     network, container = words
     ipam = {
         "IPv4Address": flags.text("ip"),
@@ -27,21 +27,22 @@ def connect(context: Context, flags: Flags, words: list[str]) -> int:
         "GwPriority": flags.number("gw-priority"),
     }
     context.client.post(
-        path(network, "/connect"), body={"Container": container, "EndpointConfig": endpoint}
+        network_path(network, "/connect"), body={"Container": container, "EndpointConfig": endpoint}
     )
     return 0
 
 
-def disconnect(context: Context, flags: Flags, words: list[str]) -> int:
+def run_network_disconnect(context: Context, flags: Flags, words: list[str]) -> int:
     network, container = words
     context.client.post(
-        path(network, "/disconnect"), body={"Container": container, "Force": flags.on("force")}
+        network_path(network, "/disconnect"),
+        body={"Container": container, "Force": flags.on("force")},
     )
     return 0
 
 
 CONNECT = Command(
-    connect,
+    run_network_connect,
     "[OPTIONS] NETWORK CONTAINER",
     flags=(
         Flag("alias", "", "strings", "Add network-scoped alias for the container"),
@@ -56,7 +57,7 @@ CONNECT = Command(
     most=2,
 )
 DISCONNECT = Command(
-    disconnect,
+    run_network_disconnect,
     "[OPTIONS] NETWORK CONTAINER",
     flags=(Flag("force", "f", "bool", "Disconnect even a stopped or broken container"),),
     least=2,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
-from sampan.cli.runflags.checks import label
+from sampan.cli.runflags.checks import parse_label
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -22,10 +22,10 @@ def _contains(subnet: str, address: str) -> bool:
     return ip_address(address) in network
 
 
-def pools(flags: Flags) -> list[dict[str, object]]:
-    """Subnets with the gateways, ranges and auxiliary addresses that lie in them.
+def read_pools(flags: Flags) -> list[dict[str, object]]:
+    """Return the subnets, each with the gateway, range and auxiliary addresses that lie in it.
 
-    Raises Exit when one lies in no subnet or two subnets overlap.
+    Raises Exit for an address that lies in no subnet, or for two gateways or ranges in one.
     """
     subnets = flags.items("subnet")
     found: dict[str, dict[str, object]] = {subnet: {"Subnet": subnet} for subnet in subnets}
@@ -33,7 +33,7 @@ def pools(flags: Flags) -> list[dict[str, object]]:
         _place(found, flags.items("ip-range"), "IPRange", "range")
         _place(found, flags.items("gateway"), "Gateway", "gateway")
         for name, address in flags.mapping("aux-address").items():
-            subnet = _subnet_of(found, address)
+            subnet = _find_subnet(found, address)
             if subnet is None:
                 raise Exit(1, f"no matching subnet for aux-address {address}")
             auxiliary = found[subnet].setdefault("AuxiliaryAddresses", {})
@@ -44,15 +44,16 @@ def pools(flags: Flags) -> list[dict[str, object]]:
     return list(found.values())
 
 
-def _subnet_of(found: dict[str, dict[str, object]], address: str) -> str | None:
+def _find_subnet(found: dict[str, dict[str, object]], address: str) -> str | None:
     return next((subnet for subnet in found if _contains(subnet, address)), None)
 
 
 def _place(found: dict[str, dict[str, object]], addresses: list[str], key: str, word: str) -> None:
+    """Store each address under `key` in the subnet that contains it. Raises Exit."""
     if addresses and not found:
         raise Exit(1, "every ip-range or gateway must have a corresponding subnet")
     for address in addresses:
-        subnet = _subnet_of(found, address)
+        subnet = _find_subnet(found, address)
         if subnet is None:
             raise Exit(1, f"no matching subnet for {word} {address}")
         if key in found[subnet]:
@@ -64,7 +65,7 @@ def _place(found: dict[str, dict[str, object]], addresses: list[str], key: str, 
         found[subnet][key] = address
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_network_create(context: Context, flags: Flags, names: list[str]) -> int:
     source = {"Network": flags.text("config-from")} if flags.given("config-from") else None
     body: dict[str, object] = {
         "Driver": flags.text("driver"),
@@ -72,7 +73,7 @@ def run(context: Context, flags: Flags, names: list[str]) -> int:
         "IPAM": {
             "Driver": flags.text("ipam-driver"),
             "Options": flags.mapping("ipam-opt"),
-            "Config": pools(flags),
+            "Config": read_pools(flags),
         },
         "Internal": flags.on("internal"),
         "Attachable": flags.on("attachable"),
@@ -96,7 +97,7 @@ def run(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 CREATE = Command(
-    run,
+    run_network_create,
     "[OPTIONS] NETWORK",
     flags=(
         Flag("attachable", "", "bool", "Enable manual container attachment"),
@@ -112,7 +113,7 @@ CREATE = Command(
         Flag("ipam-opt", "", "map", "Options of address management"),
         Flag("ipv4", "", "bool", "Enable or disable IPv4 address assignment", shown="true"),
         Flag("ipv6", "", "bool", "Enable or disable IPv6 address assignment"),
-        Flag("label", "", "list", "Set metadata on a network", check=label),
+        Flag("label", "", "list", "Set metadata on a network", check=parse_label),
         Flag("opt", "o", "map", "Set driver specific options"),
         Flag("scope", "", "string", "Control the network's scope"),
         Flag("subnet", "", "strings", "Subnet in CIDR format that represents a network segment"),

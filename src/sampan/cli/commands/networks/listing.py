@@ -5,7 +5,13 @@ from __future__ import annotations
 from sampan.cli.command import Command
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag
-from sampan.cli.human import label_heading, label_of, label_text, natural_order, short_id
+from sampan.cli.human import (
+    format_labels,
+    make_label_getter,
+    make_label_heading,
+    make_natural_key,
+    shorten_id,
+)
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.client.errors import EngineError
@@ -22,55 +28,57 @@ TYPE_NAME = "*network.networkContext"
 FIELDS = ("ID", "Name", "Driver", "Scope")
 
 
-def path(name: str, act: str = "") -> str:
+def network_path(name: str, act: str = "") -> str:
+    """Return the API path of a network, followed by `act`, such as "/connect"."""
     return f"/networks/{quote(name)}{act}"
 
 
-def created_text(moment: str) -> str:
-    """RFC 3339 as Go's time.Time prints it: "2026-11-22 01:52:49.456 +0000 UTC"."""
+def format_created(moment: str) -> str:
+    """Format an RFC 3339 time as Go prints it: "2026-11-22 01:52:49.456 +0000 UTC"."""
     text = moment.replace("T", " ", 1)
     return f"{text[:-1]} +0000 UTC" if text.endswith("Z") else text
 
 
-def _flag(value: object) -> str:
+def _format_bool(value: object) -> str:
     return "true" if value else "false"
 
 
-def listing(*, full: bool) -> Listing:
+def make_listing(*, full: bool) -> Listing:
     columns: dict[str, Any] = {
-        "ID": ("NETWORK ID", lambda item: item["Id"] if full else short_id(item["Id"])),
+        "ID": ("NETWORK ID", lambda item: item["Id"] if full else shorten_id(item["Id"])),
         "Name": ("NAME", lambda item: item["Name"]),
         "Driver": ("DRIVER", lambda item: item["Driver"]),
         "Scope": ("SCOPE", lambda item: item["Scope"]),
-        "IPv4": ("IPV4", lambda item: _flag(item.get("EnableIPv4"))),
-        "IPv6": ("IPV6", lambda item: _flag(item.get("EnableIPv6"))),
-        "Internal": ("INTERNAL", lambda item: _flag(item.get("Internal"))),
-        "Labels": ("LABELS", lambda item: label_text(item.get("Labels"))),
-        "Label": (label_heading, lambda item: label_of(item.get("Labels"))),
-        "CreatedAt": ("CREATED AT", lambda item: created_text(item["Created"])),
+        "IPv4": ("IPV4", lambda item: _format_bool(item.get("EnableIPv4"))),
+        "IPv6": ("IPV6", lambda item: _format_bool(item.get("EnableIPv6"))),
+        "Internal": ("INTERNAL", lambda item: _format_bool(item.get("Internal"))),
+        "Labels": ("LABELS", lambda item: format_labels(item.get("Labels"))),
+        "Label": (make_label_heading, lambda item: make_label_getter(item.get("Labels"))),
+        "CreatedAt": ("CREATED AT", lambda item: format_created(item["Created"])),
     }
     return Listing(TYPE_NAME, columns, FIELDS)
 
 
-def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_network_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
     query = encode_filters(flags.filters())
     networks = sorted(
-        context.client.get("/networks", query), key=lambda network: natural_order(network["Name"])
+        context.client.get("/networks", query),
+        key=lambda network: make_natural_key(network["Name"]),
     )
     full, format_text = flags.on("no-trunc"), flags.text("format")
     if flags.on("quiet") and format_text in {"", "table"}:
         for network in networks:
-            context.out((network["Id"] if full else short_id(network["Id"])) + "\n")
+            context.out((network["Id"] if full else shorten_id(network["Id"])) + "\n")
         return 0
     format_text = format_text or context.config.text("networksFormat")
-    context.out(listing(full=full).text(networks, format_text))
+    context.out(make_listing(full=full).text(networks, format_text))
     return 0
 
 
-def remove(context: Context, flags: Flags, names: list[str]) -> int:
+def run_network_rm(context: Context, flags: Flags, names: list[str]) -> int:
     def act(name: str) -> object:
         try:
-            return context.client.delete(path(name))
+            return context.client.delete(network_path(name))
         except EngineError as error:
             if flags.on("force") and error.status == 404:
                 return None
@@ -80,7 +88,7 @@ def remove(context: Context, flags: Flags, names: list[str]) -> int:
 
 
 LS = Command(
-    run,
+    run_network_ls,
     "[OPTIONS]",
     flags=(
         Flag("filter", "f", "filter", 'Provide filter values (e.g. "driver=bridge")'),
@@ -90,7 +98,7 @@ LS = Command(
     ),
 )
 RM = Command(
-    remove,
+    run_network_rm,
     "NETWORK [NETWORK...]",
     flags=(Flag("force", "f", "bool", "Do not error if the network does not exist"),),
     least=1,

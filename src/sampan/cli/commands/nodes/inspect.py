@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.commands.inspect import show_or_describe
-from sampan.cli.commands.nodes.verbs import path, resolved
+from sampan.cli.commands.nodes.verbs import node_path, resolve_self
 from sampan.cli.flags import Flag
 
 TYPE_CHECKING = False
@@ -15,17 +15,17 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_node_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     client = context.client
 
     def get(name: str) -> Any:
-        return client.get(path(resolved(client, name)))
+        return client.get(node_path(resolve_self(client, name)))
 
-    return show_or_describe(context, flags, get, names, pretty)
+    return show_or_describe(context, flags, get, names, format_node)
 
 
-def pretty(node: dict[str, Any]) -> str:
-    from sampan.cli.human import utc_text
+def format_node(node: dict[str, Any]) -> str:
+    from sampan.cli.human import format_utc
 
     spec, status, description = node["Spec"], node["Status"], node["Description"]
     text = f"ID:\t\t\t{node['ID']}\n"
@@ -37,7 +37,7 @@ def pretty(node: dict[str, Any]) -> str:
         )
     text += (
         f"Hostname:              \t{description.get('Hostname', '')}\n"
-        f"Joined at:             \t{utc_text(node['CreatedAt'])}\n"
+        f"Joined at:             \t{format_utc(node['CreatedAt'])}\n"
         "Status:\n"
         f" State:\t\t\t{status.get('State', '').capitalize()}\n"
     )
@@ -53,10 +53,10 @@ def pretty(node: dict[str, Any]) -> str:
             f" Raft Status:\t\t{str(manager.get('Reachability', '')).capitalize()}\n"
             f" Leader:\t\t{'Yes' if manager.get('Leader') else 'No'}\n"
         )
-    return text + _machine(description)
+    return text + _format_machine(description)
 
 
-def _machine(description: dict[str, Any]) -> str:
+def _format_machine(description: dict[str, Any]) -> str:
     from sampan.lib.units import binary_size
 
     platform, resources = description.get("Platform") or {}, description.get("Resources") or {}
@@ -90,7 +90,7 @@ def _machine(description: dict[str, Any]) -> str:
 
 
 INSPECT = Command(
-    run,
+    run_node_inspect,
     "[OPTIONS] self|NODE [NODE...]",
     flags=(
         Flag("format", "f", "string", "Format output: json, or a Go template"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.flags import Flag
-from sampan.cli.human import natural_order
+from sampan.cli.human import make_natural_key
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 
@@ -19,21 +19,21 @@ TYPE_NAME = "*node.nodeContext"
 FIELDS = ("Marked", "Hostname", "Status", "Availability", "ManagerStatus", "EngineVersion")
 
 
-def manager_word(node: dict[str, Any]) -> str:
+def format_manager_status(node: dict[str, Any]) -> str:
     manager = node.get("ManagerStatus")
     if not manager:
         return ""
     return "Leader" if manager.get("Leader") else str(manager.get("Reachability", "")).capitalize()
 
 
-def _tls(node: dict[str, Any], root: str) -> str:
+def _format_tls_status(node: dict[str, Any], root: str) -> str:
     if not root:
         return "Unknown"
     return "Ready" if node["Description"]["TLSInfo"].get("TrustRoot") == root else "Needs Rotation"
 
 
-def listing(self_id: str, root: str, *, marks: bool) -> Listing:
-    """`marks`: for the default table, where a star stands at this node's id."""
+def make_listing(self_id: str, root: str, *, marks: bool) -> Listing:
+    """Return the listing of nodes; `marks` adds the default table's star at this node's id."""
     columns: dict[str, Any] = {
         "ID": ("ID", lambda node: node["ID"]),
         "Self": ("", lambda node: node["ID"] == self_id),
@@ -44,36 +44,36 @@ def listing(self_id: str, root: str, *, marks: bool) -> Listing:
             "AVAILABILITY",
             lambda node: node["Spec"].get("Availability", "").capitalize(),
         ),
-        "ManagerStatus": ("MANAGER STATUS", manager_word),
+        "ManagerStatus": ("MANAGER STATUS", format_manager_status),
         "EngineVersion": (
             "ENGINE VERSION",
             lambda node: node["Description"]["Engine"].get("EngineVersion", ""),
         ),
-        "TLSStatus": ("TLS STATUS", lambda node: _tls(node, root)),
+        "TLSStatus": ("TLS STATUS", lambda node: _format_tls_status(node, root)),
     }
     if not marks:
         del columns["Marked"]
     return Listing(TYPE_NAME, columns, FIELDS)
 
 
-def run(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_node_ls(context: Context, flags: Flags, _words: list[str]) -> int:
     query = encode_filters(flags.filters())
     nodes = context.client.get("/nodes", query)
     if flags.on("quiet"):
         context.out("".join(node["ID"] + "\n" for node in nodes))
         return 0
-    nodes.sort(key=lambda node: natural_order(node["Description"].get("Hostname", "")))
+    nodes.sort(key=lambda node: make_natural_key(node["Description"].get("Hostname", "")))
     swarm = context.client.get("/info").get("Swarm") or {} if nodes else {}
     cluster = swarm.get("Cluster") or {}
     root = (cluster.get("TLSInfo") or {}).get("TrustRoot", "")
     format_text = flags.text("format") or context.config.text("nodesFormat")
-    table = listing(swarm.get("NodeID", ""), root, marks=format_text in {"", "table"})
+    table = make_listing(swarm.get("NodeID", ""), root, marks=format_text in {"", "table"})
     context.out(table.text(nodes, format_text))
     return 0
 
 
 LS = Command(
-    run,
+    run_node_ls,
     "[OPTIONS]",
     flags=(
         Flag("filter", "f", "filter", "Filter output based on conditions provided"),

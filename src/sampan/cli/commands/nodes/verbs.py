@@ -5,7 +5,7 @@ from __future__ import annotations
 from sampan.cli.command import Command
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag
-from sampan.cli.runflags.checks import label
+from sampan.cli.runflags.checks import parse_label
 from sampan.client.exchange import quote
 
 TYPE_CHECKING = False
@@ -18,29 +18,32 @@ if TYPE_CHECKING:
     from sampan.client.api import Client
 
 
-def path(name: str, act: str = "") -> str:
+def node_path(name: str, act: str = "") -> str:
+    """Return the API path of a node, followed by `act`, such as "/update"."""
     return f"/nodes/{quote(name)}{act}"
 
 
-def resolved(client: Client, name: str) -> str:
-    """`self` is this node."""
+def resolve_self(client: Client, name: str) -> str:
+    """Return this node's id for `self`, and any other name unchanged."""
     if name != "self":
         return name
     return str(client.get("/info")["Swarm"]["NodeID"]) or name
 
 
 def _change(client: Client, name: str, change: Callable[[dict[str, Any]], bool]) -> bool:
-    """Posts the node's spec if `change` says that it did something to it."""
-    node = client.get(path(resolved(client, name)))
+    """Let `change` edit the node's spec; if it returns true, post the spec. Return whether it
+    did.
+    """
+    node = client.get(node_path(resolve_self(client, name)))
     spec = node["Spec"]
     if not change(spec):
         return False
     version = str(node["Version"]["Index"])
-    client.post(path(node["ID"], "/update"), [("version", version)], spec)
+    client.post(node_path(node["ID"], "/update"), [("version", version)], spec)
     return True
 
 
-def _giving(role: str) -> Callable[[dict[str, Any]], bool]:
+def _make_role_setter(role: str) -> Callable[[dict[str, Any]], bool]:
     def change(spec: dict[str, Any]) -> bool:
         if spec.get("Role") == role:
             return False
@@ -50,25 +53,25 @@ def _giving(role: str) -> Callable[[dict[str, Any]], bool]:
     return change
 
 
-def promote(context: Context, _flags: Flags, names: list[str]) -> int:
+def run_node_promote(context: Context, _flags: Flags, names: list[str]) -> int:
     def act(name: str) -> str:
-        if _change(context.client, name, _giving("manager")):
+        if _change(context.client, name, _make_role_setter("manager")):
             return f"Node {name} promoted to a manager in the swarm."
         return f"Node {name} is already a manager."
 
     return for_each(context, names, act)
 
 
-def demote(context: Context, _flags: Flags, names: list[str]) -> int:
+def run_node_demote(context: Context, _flags: Flags, names: list[str]) -> int:
     def act(name: str) -> str:
-        if _change(context.client, name, _giving("worker")):
+        if _change(context.client, name, _make_role_setter("worker")):
             return f"Manager {name} demoted in the swarm."
         return f"Node {name} is already a worker."
 
     return for_each(context, names, act)
 
 
-def update(context: Context, flags: Flags, names: list[str]) -> int:
+def run_node_update(context: Context, flags: Flags, names: list[str]) -> int:
     def change(spec: dict[str, Any]) -> bool:
         for name, key in (("role", "Role"), ("availability", "Availability")):
             if flags.given(name):
@@ -85,19 +88,23 @@ def update(context: Context, flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def remove(context: Context, flags: Flags, names: list[str]) -> int:
+def run_node_rm(context: Context, flags: Flags, names: list[str]) -> int:
     query = [("force", "1")] if flags.on("force") else []
-    return for_each(context, names, lambda name: context.client.delete(path(name), query) or name)
+    return for_each(
+        context, names, lambda name: context.client.delete(node_path(name), query) or name
+    )
 
 
-PROMOTE = Command(promote, "NODE [NODE...]", least=1, most=None)
-DEMOTE = Command(demote, "NODE [NODE...]", least=1, most=None)
+PROMOTE = Command(run_node_promote, "NODE [NODE...]", least=1, most=None)
+DEMOTE = Command(run_node_demote, "NODE [NODE...]", least=1, most=None)
 UPDATE = Command(
-    update,
+    run_node_update,
     "[OPTIONS] NODE",
     flags=(
         Flag("availability", "", "string", 'Availability ("active", "pause", "drain")'),
-        Flag("label-add", "", "list", 'Add or update a node label ("key=value")', check=label),
+        Flag(
+            "label-add", "", "list", 'Add or update a node label ("key=value")', check=parse_label
+        ),
         Flag("label-rm", "", "list", "Remove a node label if exists"),
         Flag("role", "", "string", 'Role of the node ("worker", "manager")'),
     ),
@@ -105,7 +112,7 @@ UPDATE = Command(
     most=1,
 )
 RM = Command(
-    remove,
+    run_node_rm,
     "[OPTIONS] NODE [NODE...]",
     flags=(Flag("force", "f", "bool", "Force remove a node from the swarm"),),
     least=1,

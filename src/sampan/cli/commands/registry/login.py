@@ -18,13 +18,13 @@ if TYPE_CHECKING:
 HUB_NAMES = frozenset({"", "docker.io", "index.docker.io", "registry-1.docker.io"})
 
 
-def _key(server: str) -> str:
+def _make_auth_key(server: str) -> str:
     bare = server.partition("://")[2] or server
     bare = bare.partition("/")[0]
     return INDEX_KEY if bare in HUB_NAMES else bare
 
 
-def _password(flags: Flags) -> str:
+def _read_password(flags: Flags) -> str:
     if flags.on("password-stdin"):
         if flags.given("password"):
             raise Exit(1, "--password and --password-stdin are mutually exclusive")
@@ -35,6 +35,7 @@ def _password(flags: Flags) -> str:
 
 
 def _ask(flags: Flags, password: str) -> tuple[str, str]:
+    """Return user name and password, asking on the terminal for those that are missing."""
     user = flags.text("username")
     if user and password:
         return user, password
@@ -51,15 +52,15 @@ def _ask(flags: Flags, password: str) -> tuple[str, str]:
     return user, password
 
 
-def login(context: Context, flags: Flags, servers: list[str]) -> int:
-    key = _key(servers[0] if servers else "")
+def run_login(context: Context, flags: Flags, servers: list[str]) -> int:
+    key = _make_auth_key(servers[0] if servers else "")
     if flags.given("password") and not flags.on("password-stdin"):
         context.err("WARNING! Using --password via the CLI is insecure. Use --password-stdin.\n")
-    password = _password(flags)
-    if not flags.text("username") and not password and _with_existing(context, key):
+    password = _read_password(flags)
+    if not flags.text("username") and not password and _try_stored_login(context, key):
         return 0
     user, password = _ask(flags, password)
-    answer = _try(context, {"username": user, "password": password, "serveraddress": key})
+    answer = _authenticate(context, {"username": user, "password": password, "serveraddress": key})
     is_safe = store(context.config, key, user, password, answer.get("IdentityToken") or "")
     if not is_safe:
         context.err(
@@ -70,14 +71,14 @@ def login(context: Context, flags: Flags, servers: list[str]) -> int:
     return 0
 
 
-def _with_existing(context: Context, key: str) -> bool:
-    """Whether what is kept for the registry still opens it."""
+def _try_stored_login(context: Context, key: str) -> bool:
+    """Log in with the stored credentials, and return whether that worked."""
     known = auth_of(context.config, key)
     if not known:
         return False
     context.err("Authenticating with existing credentials...\n")
     try:
-        answer = _try(context, known)
+        answer = _authenticate(context, known)
     except EngineError as error:
         context.err(f"Login did not succeed, error: {error.message}\n")
         return False
@@ -85,21 +86,21 @@ def _with_existing(context: Context, key: str) -> bool:
     return True
 
 
-def _try(context: Context, auth: dict[str, str]) -> dict[str, str]:
+def _authenticate(context: Context, auth: dict[str, str]) -> dict[str, str]:
     answer = context.client.post("/auth", body=auth)
     return answer if isinstance(answer, dict) else {}
 
 
-def logout(context: Context, _flags: Flags, servers: list[str]) -> int:
-    key = _key(servers[0] if servers else "")
-    known = [name for name in context.config.section("auths") if _key(name) == key]
+def run_logout(context: Context, _flags: Flags, servers: list[str]) -> int:
+    key = _make_auth_key(servers[0] if servers else "")
+    known = [name for name in context.config.section("auths") if _make_auth_key(name) == key]
     context.say(f"Removing login credentials for {key}")
     erase(context.config, key, known)
     return 0
 
 
 LOGIN = Command(
-    login,
+    run_login,
     "[OPTIONS] [SERVER]",
     flags=(
         Flag("password", "p", "string", "Password or personal access token"),
@@ -108,4 +109,4 @@ LOGIN = Command(
     ),
     most=1,
 )
-LOGOUT = Command(logout, "[SERVER]", most=1)
+LOGOUT = Command(run_logout, "[SERVER]", most=1)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command
-from sampan.cli.credentials import auth_header
+from sampan.cli.credentials import make_auth_header
 from sampan.cli.flags import Flag
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
@@ -22,45 +22,45 @@ TYPE_NAME = "*formatter.SearchContext"
 DESCRIPTION_MOST = 45
 
 
-def _description(item: Item, *, full: bool) -> str:
+def _format_description(item: Item, *, full: bool) -> str:
     text = " ".join(str(item.get("description", "")).split("\n")).strip()
     if full or len(text) <= DESCRIPTION_MOST:
         return text
     return text[: DESCRIPTION_MOST - 1] + "…"
 
 
-def _tick(item: Item, member: str) -> str:
+def _format_tick(item: Item, member: str) -> str:
     return "[OK]" if item.get(member) else ""
 
 
-def listing(*, full: bool) -> Listing:
+def make_listing(*, full: bool) -> Listing:
     columns: dict[str, Any] = {
         "Name": ("NAME", lambda item: item["name"]),
-        "Description": ("DESCRIPTION", lambda item: _description(item, full=full)),
+        "Description": ("DESCRIPTION", lambda item: _format_description(item, full=full)),
         "StarCount": ("STARS", lambda item: str(item.get("star_count", 0))),
-        "IsOfficial": ("OFFICIAL", lambda item: _tick(item, "is_official")),
-        "IsAutomated": ("AUTOMATED", lambda item: _tick(item, "is_automated")),
+        "IsOfficial": ("OFFICIAL", lambda item: _format_tick(item, "is_official")),
+        "IsAutomated": ("AUTOMATED", lambda item: _format_tick(item, "is_automated")),
     }
     return Listing(TYPE_NAME, columns, ("Name", "Description", "StarCount", "IsOfficial"))
 
 
-def run(context: Context, flags: Flags, arguments: list[str]) -> int:
+def run_search(context: Context, flags: Flags, arguments: list[str]) -> int:
     term = arguments[0]
     query = [("term", term)]
     if flags.given("limit"):
         query.append(("limit", flags.text("limit")))
     query += encode_filters(flags.filters())
-    headers = {"X-Registry-Auth": auth_header(context, term)}
+    headers = {"X-Registry-Auth": make_auth_header(context, term)}
     found = decode(
         context.client.call("GET", "/images/search", query=query, headers=headers).read()
     )
     found.sort(key=lambda item: -item.get("star_count", 0))
-    context.out(listing(full=flags.on("no-trunc")).text(found, flags.text("format")))
+    context.out(make_listing(full=flags.on("no-trunc")).text(found, flags.text("format")))
     return 0
 
 
 SEARCH = Command(
-    run,
+    run_search,
     "[OPTIONS] TERM",
     flags=(
         Flag("filter", "f", "filter", "Filter output based on conditions provided"),

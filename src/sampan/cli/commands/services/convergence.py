@@ -1,13 +1,13 @@
-"""Waiting until a service is what was asked for, showing how far it is.
+"""Waits until a service has converged, and shows its progress.
 
     overall progress: 1 out of 3 tasks
     1/3: running   [==================================================>]
     2/3: starting  [============================================>      ]
     verify: Waiting 3 seconds to verify that tasks are stable...
 
-Asked of the engine five times a second: the service, its tasks of the present spec, the nodes. A
-service that has converged is watched for its monitor time. Interrupting leaves the operation to go
-on in the background. Elsewhere than on a terminal only changes are printed, a line each.
+The service, its up-to-date tasks and the nodes are polled five times a second. A converged service
+is watched for its monitor time. After an interrupt the operation goes on in the background. Without
+a terminal only changes are printed, one line each.
 """
 
 from __future__ import annotations
@@ -41,16 +41,16 @@ class Display:
 
     def __init__(self, out: TextIO | None) -> None:
         from sampan.cli.progress import Screen
-        from sampan.cli.terminal import size
+        from sampan.cli.terminal import get_size
 
         self._out = out
         self._last: dict[str, str] = {}
         self._screen: Screen | None = None
         if out is not None and out.isatty():
-            self._screen = Screen(out, size(out.fileno())[1] or 80)
+            self._screen = Screen(out, get_size(out.fileno())[1] or 80)
 
     def row(self, name: str, text: str, *, step: int = 0, is_tick: bool = False) -> None:
-        """`step` of the states draws a bar; a tick isn't printed off a terminal."""
+        """Show a row if it has changed; `step` draws a bar, and ticks appear only on a terminal."""
         if self._out is None or self._last.get(name) == text:
             return
         self._last[name] = text
@@ -84,8 +84,8 @@ def _show_tasks(display: Display, service: Document, tasks: list[Document]) -> b
         return False
     policy = service["Spec"]["TaskTemplate"].get("RestartPolicy") or {}
     may_end = policy.get("Condition") in {"none", "on-failure"}
-    running = sum(_is_wanted(task) and _state(task) == "running" for task in places.values())
-    complete = sum(may_end and _state(task) == "complete" for task in places.values())
+    running = sum(_is_wanted(task) and _get_state(task) == "running" for task in places.values())
+    complete = sum(may_end and _get_state(task) == "complete" for task in places.values())
     text = f"{min(running + complete, wanted)} out of {wanted} tasks"
     is_back = (service.get("UpdateStatus") or {}).get("State") == "rollback_started"
     display.row("overall progress", f"rolling back update: {text}" if is_back else text)
@@ -97,7 +97,7 @@ def _show_tasks(display: Display, service: Document, tasks: list[Document]) -> b
 
 
 def _show_bar(display: Display, name: str, task: Document) -> None:
-    state, error = _state(task), task["Status"].get("Err")
+    state, error = _get_state(task), task["Status"].get("Err")
     if error and (task.get("DesiredState") in ENDED or state in ENDED):
         display.row(name, " ".join(str(error).split())[: ERROR_WIDTH - 1])
     elif state in STATES:
@@ -107,21 +107,23 @@ def _show_bar(display: Display, name: str, task: Document) -> None:
 def _show_job(display: Display, service: Document, tasks: list[Document], nodes: set[str]) -> bool:
     """Show the progress of a job; return whether all its tasks are complete."""
     job = service["Spec"]["Mode"].get("ReplicatedJob")
-    completed = sum(_state(task) == "complete" for task in tasks)
-    active = [task for task in tasks if _state(task) not in ENDED and task.get("NodeID") in nodes]
+    completed = sum(_get_state(task) == "complete" for task in tasks)
+    active = [
+        task for task in tasks if _get_state(task) not in ENDED and task.get("NodeID") in nodes
+    ]
     if job is not None:
         wanted = int(job.get("TotalCompletions", 1))
     else:
         wanted = len({task.get("NodeID", "") for task in tasks if task.get("NodeID")})
     display.row("job progress", f"{completed} out of {wanted} complete")
-    running = sum(_state(task) == "running" for task in active)
+    running = sum(_get_state(task) == "running" for task in active)
     display.row("active tasks", f"{running} out of {len(active)} tasks", is_tick=True)
     if 0 < wanted <= completed:
         display.row("job complete", "all tasks are complete")
     return 0 < wanted <= completed
 
 
-def _state(task: Document) -> str:
+def _get_state(task: Document) -> str:
     return str(task["Status"].get("State", ""))
 
 
@@ -130,7 +132,7 @@ def _is_wanted(task: Document) -> bool:
 
 
 def wait_until_converged(context: Context, service_id: str, *, quiet: bool = False) -> None:
-    """Raises Exit when an update or rollback has been paused."""
+    """Show the progress until the service has converged. Raises Exit if its update is paused."""
     display = Display(None if quiet else sys.stdout)
     watch = _Watch(context, service_id, display)
     try:
@@ -157,13 +159,13 @@ class _Watch:
         return self._since is not None
 
     def look(self) -> bool:
-        """Whether it is over."""
+        """Poll the service once, show its progress, and return whether the wait is over."""
         service = self._client.get(f"/services/{self._id}", [("insertDefaults", "false")])
         if due := (service.get("JobStatus") or {}).get("NextExecution"):
             self._display.row("next run", str(due))
             return True
         self._check_update(service.get("UpdateStatus") or {})
-        monitor_s = _monitor_s(service)
+        monitor_s = _get_monitor_s(service)
         if self._since is not None and time.monotonic() - self._since >= monitor_s:
             self._display.row("verify", f"Service {self._id} converged")
             if self._epilogue:
@@ -205,7 +207,7 @@ class _Watch:
             self._epilogue = message
 
 
-def _monitor_s(service: Document) -> float:
+def _get_monitor_s(service: Document) -> float:
     spec = service["Spec"]
     back = (service.get("UpdateStatus") or {}).get("State", "").startswith("rollback")
     config = spec.get("RollbackConfig" if back else "UpdateConfig") or {}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.flags import Flag
-from sampan.cli.human import SHORT_ID, natural_order
+from sampan.cli.human import SHORT_ID, make_natural_key
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 
@@ -27,12 +27,12 @@ MODES = {
 }
 
 
-def mode_word(service: Service) -> str:
+def format_mode(service: Service) -> str:
     mode = service["Spec"].get("Mode") or {}
     return next((word for key, word in MODES.items() if mode.get(key) is not None), "")
 
 
-def replicas_text(service: Service) -> str:
+def format_replicas(service: Service) -> str:
     status = service.get("ServiceStatus") or {}
     running, desired = status.get("RunningTasks", 0), status.get("DesiredTasks", 0)
     completed = status.get("CompletedTasks", 0)
@@ -48,13 +48,13 @@ def replicas_text(service: Service) -> str:
     return text
 
 
-def image_text(image: str) -> str:
-    """As people write it: without digest and default names."""
+def shorten_image(image: str) -> str:
+    """Return an image's name without digest, `docker.io/` and `library/`."""
     return image.partition("@")[0].removeprefix("docker.io/").removeprefix("library/")
 
 
-def ports_text(service: Service) -> str:
-    """Ingress ports, neighbours joined: "*:80-81->80-81/tcp"."""
+def format_ports(service: Service) -> str:
+    """Format the ingress ports with neighbours joined: "*:80-81->80-81/tcp"."""
     ports = (service.get("Endpoint") or {}).get("Ports") or ()
     numbers = sorted(
         (port.get("Protocol", "tcp"), port.get("PublishedPort", 0), port.get("TargetPort", 0))
@@ -73,28 +73,28 @@ def ports_text(service: Service) -> str:
         else:
             ranges.append([protocol, published, published, target, target])
     return ", ".join(
-        f"*:{_span(first, end)}->{_span(target, target_end)}/{protocol}"
+        f"*:{_format_range(first, end)}->{_format_range(target, target_end)}/{protocol}"
         for protocol, first, end, target, target_end in ranges
     )
 
 
-def _span(first: int, last: int) -> str:
+def _format_range(first: int, last: int) -> str:
     return str(first) if first == last else f"{first}-{last}"
 
 
-def _image(service: Service) -> str:
+def _get_image(service: Service) -> str:
     container = service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
-    return image_text(container.get("Image", ""))
+    return shorten_image(container.get("Image", ""))
 
 
-def listing() -> Listing:
+def make_listing() -> Listing:
     columns: dict[str, Any] = {
         "ID": ("ID", lambda service: service["ID"][:SHORT_ID]),
         "Name": ("NAME", lambda service: service["Spec"]["Name"]),
-        "Mode": ("MODE", mode_word),
-        "Replicas": ("REPLICAS", replicas_text),
-        "Image": ("IMAGE", _image),
-        "Ports": ("PORTS", ports_text),
+        "Mode": ("MODE", format_mode),
+        "Replicas": ("REPLICAS", format_replicas),
+        "Image": ("IMAGE", _get_image),
+        "Ports": ("PORTS", format_ports),
     }
     return Listing(TYPE_NAME, columns, FIELDS)
 
@@ -104,15 +104,15 @@ def show_services(
 ) -> int:
     query = [*encode_filters(filters), ("status", "true")]
     services = context.client.get("/services", query)
-    services.sort(key=lambda service: natural_order(service["Spec"]["Name"]))
+    services.sort(key=lambda service: make_natural_key(service["Spec"]["Name"]))
     if quiet and format_text in {"", "table"}:
         context.out("".join(service["ID"][:SHORT_ID] + "\n" for service in services))
         return 0
-    context.out(listing().text(services, format_text or context.config.text("servicesFormat")))
+    context.out(make_listing().text(services, format_text or context.config.text("servicesFormat")))
     return 0
 
 
-def run(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_service_ls(context: Context, flags: Flags, _words: list[str]) -> int:
     return show_services(
         context, flags.filters(), quiet=flags.on("quiet"), format_text=flags.text("format")
     )
@@ -123,4 +123,4 @@ LIST_FLAGS = (
     Flag("format", "", "string", "Format output: table, json, or a Go template"),
     Flag("quiet", "q", "bool", "Only display IDs"),
 )
-LS = Command(run, "[OPTIONS]", flags=LIST_FLAGS)
+LS = Command(run_service_ls, "[OPTIONS]", flags=LIST_FLAGS)

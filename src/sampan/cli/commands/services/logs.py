@@ -1,12 +1,14 @@
-"""`service logs`: of all tasks of a service, or of one task, each line with its task's name."""
+"""`service logs`: the output of a service's tasks, or of one task, each line with its task's
+name.
+"""
 
 from __future__ import annotations
 
 import sys
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.services.ps import Resolver, task_name
-from sampan.cli.commands.services.verbs import path
+from sampan.cli.commands.services.ps import IdResolver, name_task
+from sampan.cli.commands.services.verbs import service_path
 from sampan.cli.flags import Flag
 from sampan.cli.human import SHORT_ID
 from sampan.cli.streams import HEADER_SIZE, STDERR, SYSTEM_ERROR
@@ -24,8 +26,8 @@ if TYPE_CHECKING:
 LABEL = "com.docker.swarm"
 
 
-def frames(chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
-    """Whole (stream, record) pairs."""
+def read_frames(chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
+    """Yield the stream number and the payload of each complete frame."""
     held = bytearray()
     for chunk in chunks:
         held += chunk
@@ -37,47 +39,48 @@ def frames(chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
             del held[:end]
 
 
-class Names:
-    """What stands before a record: `web.1.x1y2z3@host`."""
+class TaskPrefixes:
+    """The prefixes of log lines, such as `web.1.x1y2z3@host`."""
 
     def __init__(self, context: Context, flags: Flags) -> None:
         self._client = context.client
         self._flags = flags
-        self._resolver = Resolver(context.client, resolves=not flags.on("no-resolve"))
+        self._resolver = IdResolver(context.client, resolves=not flags.on("no-resolve"))
         self._tasks: dict[str, str] = {}
         self.width = 0
 
     def text(self, details: dict[str, str]) -> str:
+        """Remove the swarm's ids from `details`, and return the padded prefix for them."""
         task = details.pop(f"{LABEL}.task.id")
         details.pop(f"{LABEL}.service.id", None)
         node = self._resolver.node(details.pop(f"{LABEL}.node.id"))
         if task not in self._tasks:
-            self._tasks[task] = self._name(task)
+            self._tasks[task] = self._name_task(task)
         text = f"{self._tasks[task]}@{node}"
         self.width = max(self.width, len(text))
         return text.ljust(self.width)
 
-    def _name(self, identifier: str) -> str:
+    def _name_task(self, identifier: str) -> str:
         short = identifier if self._flags.on("no-trunc") else identifier[:SHORT_ID]
         try:
             task = self._client.get(f"/tasks/{quote(identifier)}")
         except EngineError:
             return short
-        name = task_name(task, self._resolver)
+        name = name_task(task, self._resolver)
         return name if self._flags.on("no-task-ids") else f"{name}.{short}"
 
 
-def _details(text: str) -> dict[str, str]:
+def _parse_details(text: str) -> dict[str, str]:
     from urllib.parse import unquote_plus
 
     pairs = (pair.partition("=") for pair in text.split(",") if pair)
     return {unquote_plus(key): unquote_plus(value) for key, _, value in pairs}
 
 
-def _line(record: bytes, names: Names, flags: Flags) -> bytes:
-    """The record with its task's name in front; details and time where they were asked for."""
+def _format_line(record: bytes, names: TaskPrefixes, flags: Flags) -> bytes:
+    """Return a record with its task's name in front, and time and details if requested."""
     parts = record.split(b" ", 2 if flags.on("timestamps") else 1)
-    details = _details(parts[-2].decode("utf-8", "replace"))
+    details = _parse_details(parts[-2].decode("utf-8", "replace"))
     if f"{LABEL}.task.id" not in details:
         raise Exit(1, "invalid context in log message")
     head = names.text(details) + "    | "
@@ -88,19 +91,21 @@ def _line(record: bytes, names: Names, flags: Flags) -> bytes:
     return head.encode("utf-8", "surrogateescape") + parts[-1]
 
 
-def _target(context: Context, name: str) -> tuple[str, dict[str, Any]]:
+def _find_target(context: Context, name: str) -> tuple[str, dict[str, Any]]:
     """Return the API path of a service's or task's logs, and its container spec. Raises Exit."""
-    if service := context.client.find(path(name), [("insertDefaults", "false")]):
-        return path(name, "/logs"), service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
+    if service := context.client.find(service_path(name), [("insertDefaults", "false")]):
+        return service_path(name, "/logs"), service["Spec"]["TaskTemplate"].get(
+            "ContainerSpec"
+        ) or {}
     if task := context.client.find(f"/tasks/{quote(name)}"):
         return f"/tasks/{quote(name)}/logs", task["Spec"].get("ContainerSpec") or {}
     raise Exit(1, f"no such task or service: {name}")
 
 
-def run(context: Context, flags: Flags, words: list[str]) -> int:
-    from sampan.cli.commands.system.events import moment_text
+def run_service_logs(context: Context, flags: Flags, words: list[str]) -> int:
+    from sampan.cli.commands.system.events import parse_time_flag
 
-    target, container = _target(context, words[0])
+    target, container = _find_target(context, words[0])
     is_raw = flags.on("raw") or bool(container.get("TTY"))
     if container.get("TTY") and not flags.on("raw"):
         raise Exit(
@@ -111,17 +116,17 @@ def run(context: Context, flags: Flags, words: list[str]) -> int:
     query += [("details", "1")] if not is_raw or flags.on("details") else []
     query += [("stderr", "1"), ("stdout", "1"), ("tail", flags.text("tail"))]
     if flags.text("since"):
-        query.append(("since", moment_text(flags.text("since"))))
+        query.append(("since", parse_time_flag(flags.text("since"))))
     chunks = context.client.call("GET", target, query=query).chunks()
     if container.get("TTY"):
         for chunk in chunks:
             _write(sys.stdout, chunk)
         return 0
-    names = Names(context, flags)
-    for stream, record in frames(chunks):
+    names = TaskPrefixes(context, flags)
+    for stream, record in read_frames(chunks):
         if stream == SYSTEM_ERROR:
             raise Exit(1, record.decode("utf-8", "replace").strip())
-        line = record if is_raw else _line(record, names, flags)
+        line = record if is_raw else _format_line(record, names, flags)
         _write(sys.stderr if stream == STDERR else sys.stdout, line)
     return 0
 
@@ -132,7 +137,7 @@ def _write(out: Any, data: bytes) -> None:
 
 
 LOGS = Command(
-    run,
+    run_service_logs,
     "[OPTIONS] SERVICE|TASK",
     flags=(
         Flag("details", "", "bool", "Show extra details provided to logs"),

@@ -1,12 +1,12 @@
-"""A service for people to read: `service inspect --pretty`."""
+"""`service inspect`, and its text for people (`--pretty`)."""
 
 from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.commands.inspect import show_or_describe
-from sampan.cli.commands.services.verbs import path
+from sampan.cli.commands.services.verbs import service_path
 from sampan.cli.flags import Flag
-from sampan.cli.human import seconds_of
+from sampan.cli.human import parse_seconds
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.errors import SampanError
@@ -26,7 +26,7 @@ MODES = {"Replicated": "Replicated", "Global": "Global", "ReplicatedJob": "Repli
          "GlobalJob": "GlobalJob"}  # fmt: skip
 
 
-def pretty(client: Client, service: Document) -> str:
+def format_service(client: Client, service: Document) -> str:
     spec = service["Spec"]
     task = spec["TaskTemplate"]
     text = f"\nID:\t\t{service['ID']}\nName:\t\t{spec['Name']}\n"
@@ -35,26 +35,26 @@ def pretty(client: Client, service: Document) -> str:
         text += "".join(f" {key}{value and '='}{value}\n" for key, value in sorted(labels.items()))
     return (
         text
-        + _mode(spec["Mode"])
-        + _scaling(service.get("Scaling") or {})
+        + _format_mode(spec["Mode"])
+        + _format_scaling(service.get("Scaling") or {})
         + (f" Load:\t{service['Load']}\n" if "Load" in service else "")
-        + _runs(service.get("JobStatus") or {})
-        + _update_status(service.get("UpdateStatus") or {})
-        + _placement(task.get("Placement") or {})
-        + _policy("UpdateConfig", spec.get("UpdateConfig"))
-        + _policy("RollbackConfig", spec.get("RollbackConfig"))
-        + _container(task.get("ContainerSpec") or {})
-        + _log_driver(task.get("LogDriver"))
-        + _resources(task.get("Resources") or {})
-        + _networks(client, task.get("Networks") or ())
+        + _format_schedule(service.get("JobStatus") or {})
+        + _format_update_status(service.get("UpdateStatus") or {})
+        + _format_placement(task.get("Placement") or {})
+        + _format_policy("UpdateConfig", spec.get("UpdateConfig"))
+        + _format_policy("RollbackConfig", spec.get("RollbackConfig"))
+        + _format_container(task.get("ContainerSpec") or {})
+        + _format_log_driver(task.get("LogDriver"))
+        + _format_resources(task.get("Resources") or {})
+        + _format_networks(client, task.get("Networks") or ())
         + f"Endpoint Mode:\t{(spec.get('EndpointSpec') or {}).get('Mode', 'vip')}\n"
-        + _ports((service.get("Endpoint") or {}).get("Ports") or ())
-        + _health((task.get("ContainerSpec") or {}).get("Healthcheck"))
+        + _format_ports((service.get("Endpoint") or {}).get("Ports") or ())
+        + _format_health((task.get("ContainerSpec") or {}).get("Healthcheck"))
         + "\n"
     )
 
 
-def _mode(mode: Document) -> str:
+def _format_mode(mode: Document) -> str:
     word = next((word for key, word in MODES.items() if mode.get(key) is not None), "")
     text = f"Service Mode:\t{word}\n"
     if (replicated := mode.get("Replicated")) is not None:
@@ -65,40 +65,40 @@ def _mode(mode: Document) -> str:
     return text
 
 
-def _scaling(scaling: Document) -> str:
-    return f" Scaled:\t{scaled(scaling)}\n" if scaling else ""
+def _format_scaling(scaling: Document) -> str:
+    return f" Scaled:\t{describe_scaling(scaling)}\n" if scaling else ""
 
 
-def scaled(scaling: Document) -> str:
-    """Of a service that scales by itself: what it did last, and why."""
-    from sampan.cli.human import age
+def describe_scaling(scaling: Document) -> str:
+    """Return the autoscaler's last change of a service, with its time and reason."""
+    from sampan.cli.human import format_age
 
-    moment = age(seconds_of(scaling["ChangedAt"])).lower()
+    moment = format_age(parse_seconds(scaling["ChangedAt"])).lower()
     return f"{scaling['Before']} -> {scaling['After']} {moment}: {scaling['Reason']}"
 
 
-def _runs(job: Document) -> str:
-    """Of a job with a schedule."""
+def _format_schedule(job: Document) -> str:
+    """Return the last, next and skipped runs of a scheduled job, or ""."""
     if not job.get("NextExecution"):
         return ""
     titles = {"Last Run": "LastExecution", "Next Run": "NextExecution", "Skipped": "LastSkipped"}
     return "".join(f" {title}:\t{job[key]}\n" for title, key in titles.items() if job.get(key))
 
 
-def _update_status(status: Document) -> str:
+def _format_update_status(status: Document) -> str:
     if not status.get("State"):
         return ""
-    from sampan.cli.human import age
+    from sampan.cli.human import format_age
 
     text = f"UpdateStatus:\n State:\t\t{status['State']}\n"
     if status.get("StartedAt"):
-        text += f" Started:\t{age(seconds_of(status['StartedAt'])).lower()}\n"
+        text += f" Started:\t{format_age(parse_seconds(status['StartedAt'])).lower()}\n"
     if status.get("CompletedAt"):
-        text += f" Completed:\t{age(seconds_of(status['CompletedAt'])).lower()}\n"
+        text += f" Completed:\t{format_age(parse_seconds(status['CompletedAt'])).lower()}\n"
     return text + f" Message:\t{status.get('Message', '')}\n"
 
 
-def _placement(placement: Document) -> str:
+def _format_placement(placement: Document) -> str:
     text = "Placement:\n"
     if constraints := placement.get("Constraints"):
         text += f" Constraints:\t[{' '.join(constraints)}]\n"
@@ -111,7 +111,7 @@ def _placement(placement: Document) -> str:
     return text
 
 
-def _policy(title: str, policy: Document | None) -> str:
+def _format_policy(title: str, policy: Document | None) -> str:
     if not policy:
         return ""
     text = f"{title}:\n Parallelism:\t{policy.get('Parallelism', 0)}\n"
@@ -126,7 +126,7 @@ def _policy(title: str, policy: Document | None) -> str:
     return text + f" {word:18} {policy.get('Order', '')}\n"
 
 
-def _container(container: Document) -> str:
+def _format_container(container: Document) -> str:
     text = f"ContainerSpec:\n Image:\t\t{container.get('Image', '')}\n"
     if container.get("Args"):
         text += f" Args:\t\t{' '.join(container['Args'])} \n"
@@ -153,7 +153,7 @@ def _container(container: Document) -> str:
     return text
 
 
-def _log_driver(driver: Document | None) -> str:
+def _format_log_driver(driver: Document | None) -> str:
     if driver is None:
         return ""
     text = f"Log Driver:\n Name:\t\t{driver.get('Name', '')}\n"
@@ -163,7 +163,7 @@ def _log_driver(driver: Document | None) -> str:
     return f"{text}\n"
 
 
-def _resources(resources: Document) -> str:
+def _format_resources(resources: Document) -> str:
     from sampan.lib.units import binary_size
 
     text = ""
@@ -181,7 +181,7 @@ def _resources(resources: Document) -> str:
     return f"Resources:\n{text}"
 
 
-def _networks(client: Client, networks: Any) -> str:
+def _format_networks(client: Client, networks: Any) -> str:
     if not networks:
         return ""
     names = []
@@ -193,7 +193,7 @@ def _networks(client: Client, networks: Any) -> str:
     return f"Networks: {' '.join(names)} \n"
 
 
-def _ports(ports: Any) -> str:
+def _format_ports(ports: Any) -> str:
     if not ports:
         return ""
     text = "Ports:\n"
@@ -207,7 +207,7 @@ def _ports(ports: Any) -> str:
     return text[:-1] + " \n"
 
 
-def _health(health: Document | None) -> str:
+def _format_health(health: Document | None) -> str:
     if health is None:
         return ""
     interval, start, timeout = (
@@ -222,17 +222,19 @@ def _health(health: Document | None) -> str:
     return text
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_service_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     def get(name: str) -> Any:
-        if (found := context.client.find(path(name), [("insertDefaults", "true")])) is None:
+        if (found := context.client.find(service_path(name), [("insertDefaults", "true")])) is None:
             raise SampanError(f"Error: no such service: {name}")
         return found
 
-    return show_or_describe(context, flags, get, names, lambda one: pretty(context.client, one))
+    return show_or_describe(
+        context, flags, get, names, lambda one: format_service(context.client, one)
+    )
 
 
 INSPECT = Command(
-    run,
+    run_service_inspect,
     "[OPTIONS] SERVICE [SERVICE...]",
     flags=(
         Flag("format", "f", "string", "Format output: json, or a Go template"),

@@ -6,7 +6,7 @@ import time
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.flags import Flag
-from sampan.cli.human import SHORT_ID, natural_order, seconds_of, shorten
+from sampan.cli.human import SHORT_ID, make_natural_key, parse_seconds, shorten
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.client.errors import EngineError
@@ -29,8 +29,8 @@ FIELDS = ("ID", "Name", "Image", "Node", "DesiredState", "CurrentState", "Error"
 ERROR_WIDTH = 30
 
 
-class Resolver:
-    """Ids of services and nodes as their names; ids that aren't known stay."""
+class IdResolver:
+    """A cache of the names of services and nodes by id; unknown ids stay ids."""
 
     def __init__(self, client: Client, *, resolves: bool) -> None:
         self._client = client
@@ -38,12 +38,12 @@ class Resolver:
         self._names: dict[tuple[str, str], str] = {}
 
     def service(self, identifier: str) -> str:
-        return self._name("services", identifier)
+        return self._resolve("services", identifier)
 
     def node(self, identifier: str) -> str:
-        return self._name("nodes", identifier)
+        return self._resolve("nodes", identifier)
 
-    def _name(self, kind: str, identifier: str) -> str:
+    def _resolve(self, kind: str, identifier: str) -> str:
         if not identifier or not self._resolves:
             return identifier
         key = (kind, identifier)
@@ -63,32 +63,32 @@ class Resolver:
         return str(name or identifier)
 
 
-def task_name(task: Task, resolver: Resolver) -> str:
+def name_task(task: Task, resolver: IdResolver) -> str:
     service = resolver.service(task.get("ServiceID", ""))
     place = task.get("Slot") or task.get("NodeID", "")
     return f"{service}.{place}" if service else str(task["ID"])
 
 
-def _error(task: Task, *, full: bool) -> str:
+def _format_error(task: Task, *, full: bool) -> str:
     error = task["Status"].get("Err", "")
     if not error:
         return ""
     return f'"{error if full else shorten(error, ERROR_WIDTH)}"'
 
 
-def _image(task: Task, *, full: bool) -> str:
+def _format_image(task: Task, *, full: bool) -> str:
     image = str((task["Spec"].get("ContainerSpec") or {}).get("Image", ""))
     image = image.removeprefix("docker.io/").removeprefix("library/")
     return image if full else image.partition("@")[0]
 
 
-def _state(task: Task) -> str:
+def _format_state(task: Task) -> str:
     status = task["Status"]
-    since = human_duration(max(0.0, time.time() - seconds_of(status.get("Timestamp", ""))))
+    since = human_duration(max(0.0, time.time() - parse_seconds(status.get("Timestamp", ""))))
     return f"{status.get('State', '').capitalize()} {since.lower()} ago"
 
 
-def _ports(task: Task) -> str:
+def _format_ports(task: Task) -> str:
     ports = (task["Status"].get("PortStatus") or {}).get("Ports") or ()
     return ",".join(
         f"*:{port.get('PublishedPort', 0)}->{port.get('TargetPort', 0)}/{port.get('Protocol', '')}"
@@ -96,41 +96,43 @@ def _ports(task: Task) -> str:
     )
 
 
-def listing(names: dict[str, str], nodes: dict[str, str], *, full: bool) -> Listing:
+def make_listing(names: dict[str, str], nodes: dict[str, str], *, full: bool) -> Listing:
     columns: dict[str, Any] = {
         "ID": ("ID", lambda task: task["ID"] if full else task["ID"][:SHORT_ID]),
         "Name": ("NAME", lambda task: names[task["ID"]]),
-        "Image": ("IMAGE", lambda task: _image(task, full=full)),
+        "Image": ("IMAGE", lambda task: _format_image(task, full=full)),
         "Node": ("NODE", lambda task: nodes[task["ID"]]),
         "DesiredState": ("DESIRED STATE", lambda task: task["DesiredState"].capitalize()),
-        "CurrentState": ("CURRENT STATE", _state),
-        "Error": ("ERROR", lambda task: _error(task, full=full)),
-        "Ports": ("PORTS", _ports),
+        "CurrentState": ("CURRENT STATE", _format_state),
+        "Error": ("ERROR", lambda task: _format_error(task, full=full)),
+        "Ports": ("PORTS", _format_ports),
     }
     return Listing(TYPE_NAME, columns, FIELDS)
 
 
 def show_tasks(context: Context, tasks: list[Task], flags: Flags, *, full_ids: bool = False) -> int:
-    """What the flags of the three verbs say."""
+    """Print tasks as the flags of `service ps`, `node ps` and `stack ps` ask."""
     full, format_text = full_ids or flags.on("no-trunc"), flags.text("format")
-    resolver = Resolver(context.client, resolves=not flags.on("no-resolve"))
-    plain = {task["ID"]: task_name(task, resolver) for task in tasks}
+    resolver = IdResolver(context.client, resolves=not flags.on("no-resolve"))
+    plain = {task["ID"]: name_task(task, resolver) for task in tasks}
     # Newest first within a slot: sorted twice, since the two orders run against each other.
     tasks.sort(key=lambda task: str(task["CreatedAt"]), reverse=True)
-    tasks.sort(key=lambda task: natural_order(plain[task["ID"]]))
+    tasks.sort(key=lambda task: make_natural_key(plain[task["ID"]]))
     if flags.on("quiet") and format_text in {"", "table"}:
         ids = (task["ID"] if full else task["ID"][:SHORT_ID] for task in tasks)
         context.out("".join(f"{identifier}\n" for identifier in ids))
         return 0
     format_text = format_text or context.config.text("tasksFormat")
-    names = _indented(tasks, plain, is_table=format_text in {"", "table"})
+    names = _indent_older_tasks(tasks, plain, is_table=format_text in {"", "table"})
     nodes = {task["ID"]: resolver.node(task.get("NodeID", "")) for task in tasks}
-    context.out(listing(names, nodes, full=full).text(tasks, format_text))
+    context.out(make_listing(names, nodes, full=full).text(tasks, format_text))
     return 0
 
 
-def _indented(tasks: Iterable[Task], plain: dict[str, str], *, is_table: bool) -> dict[str, str]:
-    """Older tasks of a slot hang below the newest."""
+def _indent_older_tasks(
+    tasks: Iterable[Task], plain: dict[str, str], *, is_table: bool
+) -> dict[str, str]:
+    """Return the tasks' names by id; in a table, a slot's older tasks are indented."""
     names, before = {}, ""
     for task in tasks:
         name = plain[task["ID"]]
@@ -145,43 +147,43 @@ def list_tasks(context: Context, filters: dict[str, list[str]]) -> list[Task]:
     return found
 
 
-def of_services(context: Context, flags: Flags, names: list[str]) -> int:
+def run_service_ps(context: Context, flags: Flags, names: list[str]) -> int:
     client, found, missing = context.client, [], []
     known: dict[str, dict[str, Any]] = {}
     for key in ("id", "name"):
         for service in client.get("/services", encode_filters({key: names})):
             known[service["ID"]] = service
     for name in names:
-        identifier = _chosen(name, list(known.values()))
+        identifier = _find_service_id(name, list(known.values()))
         if identifier:
             found.append(identifier)
         else:
             missing.append(f"no such service: {name}")
     status = 0
     if found:
-        filters = {**_own_node(context, flags.filters()), "service": found}
+        filters = {**_resolve_self_filter(context, flags.filters()), "service": found}
         tasks = list_tasks(context, filters)
         status = show_tasks(context, tasks, flags, full_ids=flags.on("quiet"))
         if not flags.on("quiet") and flags.text("format") in {"", "table"}:
-            _tell_scaling(context, [known[identifier] for identifier in found])
+            _print_scaling(context, [known[identifier] for identifier in found])
     if missing:
         raise Exit(1, "\n".join(missing))
     return status
 
 
-def _tell_scaling(context: Context, services: list[dict[str, Any]]) -> None:
-    """Beside the table, which programs read."""
+def _print_scaling(context: Context, services: list[dict[str, Any]]) -> None:
+    """Print the services' last autoscaling to standard error, apart from the table."""
     for service in services:
         if load := service.get("Load"):
             context.err(f"{service['Spec']['Name']} load: {load}\n")
         if scaling := service.get("Scaling"):
-            from sampan.cli.commands.services.pretty import scaled
+            from sampan.cli.commands.services.pretty import describe_scaling
 
-            context.err(f"{service['Spec']['Name']} scaled {scaled(scaling)}\n")
+            context.err(f"{service['Spec']['Name']} scaled {describe_scaling(scaling)}\n")
 
 
-def _chosen(name: str, services: list[dict[str, Any]]) -> str:
-    """By full id, by name, by the beginning of an id."""
+def _find_service_id(name: str, services: list[dict[str, Any]]) -> str:
+    """Return the id of the service with this id, name or id prefix, or "". Raises Exit."""
     for service in services:
         if service["ID"] == name:
             return name
@@ -194,21 +196,21 @@ def _chosen(name: str, services: list[dict[str, Any]]) -> str:
     return begun[0] if begun else ""
 
 
-def _own_node(context: Context, filters: dict[str, list[str]]) -> dict[str, list[str]]:
+def _resolve_self_filter(context: Context, filters: dict[str, list[str]]) -> dict[str, list[str]]:
     if "self" in filters.get("node", ()):
         own = context.client.get("/info")["Swarm"]["NodeID"]
         filters["node"] = [own if name == "self" else name for name in filters["node"]]
     return filters
 
 
-def of_nodes(context: Context, flags: Flags, names: list[str]) -> int:
-    from sampan.cli.commands.nodes.verbs import path, resolved
+def run_node_ps(context: Context, flags: Flags, names: list[str]) -> int:
+    from sampan.cli.commands.nodes.verbs import node_path, resolve_self
 
     tasks: list[Task] = []
     failures = []
     for name in names or ["self"]:
         try:
-            node = context.client.get(path(resolved(context.client, name)))
+            node = context.client.get(node_path(resolve_self(context.client, name)))
         except EngineError as error:
             failures.append(error.message)
             continue
@@ -226,5 +228,5 @@ TASK_FLAGS = (
     Flag("no-trunc", "", "bool", "Do not truncate output"),
     Flag("quiet", "q", "bool", "Only display task IDs"),
 )
-PS = Command(of_services, "[OPTIONS] SERVICE [SERVICE...]", flags=TASK_FLAGS, least=1, most=None)
-NODE_PS = Command(of_nodes, "[OPTIONS] [NODE...]", flags=TASK_FLAGS, most=None)
+PS = Command(run_service_ps, "[OPTIONS] SERVICE [SERVICE...]", flags=TASK_FLAGS, least=1, most=None)
+NODE_PS = Command(run_node_ps, "[OPTIONS] [NODE...]", flags=TASK_FLAGS, most=None)

@@ -7,7 +7,7 @@ from sampan.cli.each import for_each
 from sampan.cli.flags import Flag
 from sampan.cli.serviceflags.table import CREATE as CREATE_FLAGS
 from sampan.cli.serviceflags.table import UPDATE as UPDATE_FLAGS
-from sampan.client.api import json_body
+from sampan.client.api import encode_body
 from sampan.client.exchange import quote
 from sampan.errors import SampanError
 from sampan.lib.jsontext import decode
@@ -24,16 +24,17 @@ if TYPE_CHECKING:
 JSON_HEADERS = {"Content-Type": "application/json"}
 
 
-def path(name: str, act: str = "") -> str:
+def service_path(name: str, act: str = "") -> str:
+    """Return the API path of a service, followed by `act`, such as "/update"."""
     return f"/services/{quote(name)}{act}"
 
 
 def get_service(context: Context, name: str) -> Document:
-    found: Document = context.client.get(path(name), [("insertDefaults", "false")])
+    found: Document = context.client.get(service_path(name), [("insertDefaults", "false")])
     return found
 
 
-def post(
+def post_spec(
     context: Context,
     target: str,
     spec: Document,
@@ -41,14 +42,14 @@ def post(
     query: list[tuple[str, str]] | None = None,
     headers: dict[str, str] | None = None,
 ) -> Document:
-    """Sends a spec; the answer's warnings go to standard error."""
+    """Post a service's spec, print the answer's warnings, and return the answer."""
     answer = decode(
         context.client.call(
             "POST",
             target,
             query=query or (),
             headers={**JSON_HEADERS, **(headers or {})},
-            body=json_body(spec),
+            body=encode_body(spec),
         ).read()
     )
     for warning in answer.get("Warnings") or ():
@@ -57,7 +58,7 @@ def post(
 
 
 def wait_for(context: Context, flags: Flags, service_id: str) -> None:
-    """The display of progress, unless --detach."""
+    """Show the progress until the service has converged, unless `--detach` is on."""
     if flags.on("detach"):
         return
     from sampan.cli.commands.services.convergence import wait_until_converged
@@ -65,21 +66,21 @@ def wait_for(context: Context, flags: Flags, service_id: str) -> None:
     wait_until_converged(context, service_id, quiet=flags.on("quiet"))
 
 
-def create(context: Context, flags: Flags, words: list[str]) -> int:
-    from sampan.cli.serviceflags.creation import service_spec
-    from sampan.cli.serviceflags.references import auth_headers, pin_image
+def run_service_create(context: Context, flags: Flags, words: list[str]) -> int:
+    from sampan.cli.serviceflags.creation import make_service_spec
+    from sampan.cli.serviceflags.references import make_auth_headers, pin_image
 
-    spec = service_spec(context.client, flags, words)
+    spec = make_service_spec(context.client, flags, words)
     note = "" if flags.on("no-resolve-image") else pin_image(context, spec)
-    headers = auth_headers(context, spec, send=flags.on("with-registry-auth"))
-    created = post(context, "/services/create", spec, headers=headers)
+    headers = make_auth_headers(context, spec, send=flags.on("with-registry-auth"))
+    created = post_spec(context, "/services/create", spec, headers=headers)
     context.err(note)
     context.say(created["ID"])
     wait_for(context, flags, created["ID"])
     return 0
 
 
-def update(context: Context, flags: Flags, words: list[str]) -> int:
+def run_service_update(context: Context, flags: Flags, words: list[str]) -> int:
     service = get_service(context, words[0])
     spec = service["Spec"]
     query = [("version", str(service["Version"]["Index"]))]
@@ -91,32 +92,32 @@ def update(context: Context, flags: Flags, words: list[str]) -> int:
             raise Exit(1, "other flags may not be combined with --rollback")
         query.append(("rollback", "previous"))
     else:
-        from sampan.cli.serviceflags.references import auth_headers, pin_image
-        from sampan.cli.serviceflags.update import change
+        from sampan.cli.serviceflags.references import make_auth_headers, pin_image
+        from sampan.cli.serviceflags.update import change_spec
 
-        change(context.client, spec, flags)
+        change_spec(context.client, spec, flags)
         if flags.given("image") and not flags.on("no-resolve-image"):
             note = pin_image(context, spec)
-        headers = auth_headers(context, spec, send=flags.on("with-registry-auth"))
+        headers = make_auth_headers(context, spec, send=flags.on("with-registry-auth"))
         if not headers:
             query.append(("registryAuthFrom", "spec"))
-    post(context, path(service["ID"], "/update"), spec, query=query, headers=headers)
+    post_spec(context, service_path(service["ID"], "/update"), spec, query=query, headers=headers)
     context.err(note)
     context.say(words[0])
     wait_for(context, flags, service["ID"])
     return 0
 
 
-def rollback(context: Context, flags: Flags, words: list[str]) -> int:
+def run_service_rollback(context: Context, flags: Flags, words: list[str]) -> int:
     service = get_service(context, words[0])
     query = [("version", str(service["Version"]["Index"])), ("rollback", "previous")]
-    post(context, path(service["ID"], "/update"), service["Spec"], query=query)
+    post_spec(context, service_path(service["ID"], "/update"), service["Spec"], query=query)
     context.say(words[0])
     wait_for(context, flags, service["ID"])
     return 0
 
 
-def scale(context: Context, flags: Flags, words: list[str]) -> int:
+def run_service_scale(context: Context, flags: Flags, words: list[str]) -> int:
     wanted: list[tuple[str, int]] = []
     for word in words:
         name, equals, count = word.partition("=")
@@ -139,6 +140,7 @@ def scale(context: Context, flags: Flags, words: list[str]) -> int:
 
 
 def _scale_one(context: Context, name: str, count: int) -> str:
+    """Set a service's number of replicas or completions, and return its id."""
     service = get_service(context, name)
     mode = service["Spec"]["Mode"]
     if mode.get("Replicated") is not None:
@@ -148,17 +150,17 @@ def _scale_one(context: Context, name: str, count: int) -> str:
     else:
         raise SampanError("scale can only be used with replicated or replicated-job mode")
     query = [("version", str(service["Version"]["Index"]))]
-    post(context, path(service["ID"], "/update"), service["Spec"], query=query)
+    post_spec(context, service_path(service["ID"], "/update"), service["Spec"], query=query)
     context.say(f"{name} scaled to {count}")
     return str(service["ID"])
 
 
-def rebalance(context: Context, flags: Flags, names: list[str]) -> int:
+def run_service_rebalance(context: Context, flags: Flags, names: list[str]) -> int:
     moved: list[str] = []
 
     def one(name: str) -> str:
         service = get_service(context, name)
-        tasks = context.client.post(path(service["ID"], "/rebalance"))["Moved"]
+        tasks = context.client.post(service_path(service["ID"], "/rebalance"))["Moved"]
         if tasks:
             moved.append(service["ID"])
         return f"{name}: {len(tasks)} {'task moves' if len(tasks) == 1 else 'tasks move'}"
@@ -169,8 +171,8 @@ def rebalance(context: Context, flags: Flags, names: list[str]) -> int:
     return status
 
 
-def remove(context: Context, _flags: Flags, names: list[str]) -> int:
-    return for_each(context, names, lambda name: context.client.delete(path(name)) or name)
+def run_service_rm(context: Context, _flags: Flags, names: list[str]) -> int:
+    return for_each(context, names, lambda name: context.client.delete(service_path(name)) or name)
 
 
 _DETACH = Flag(
@@ -178,33 +180,33 @@ _DETACH = Flag(
 )
 
 CREATE = Command(
-    create,
+    run_service_create,
     "[OPTIONS] IMAGE [COMMAND] [ARG...]",
     flags=CREATE_FLAGS,
     least=1,
     most=None,
     interspersed=False,
 )
-UPDATE = Command(update, "[OPTIONS] SERVICE", flags=UPDATE_FLAGS, least=1, most=1)
+UPDATE = Command(run_service_update, "[OPTIONS] SERVICE", flags=UPDATE_FLAGS, least=1, most=1)
 ROLLBACK = Command(
-    rollback,
+    run_service_rollback,
     "[OPTIONS] SERVICE",
     flags=(_DETACH, Flag("quiet", "q", "bool", "Suppress progress output")),
     least=1,
     most=1,
 )
 REBALANCE = Command(
-    rebalance,
+    run_service_rebalance,
     "[OPTIONS] SERVICE [SERVICE...]",
     flags=(_DETACH, Flag("quiet", "q", "bool", "Suppress progress output")),
     least=1,
     most=None,
 )
 SCALE = Command(
-    scale,
+    run_service_scale,
     "SERVICE=REPLICAS [SERVICE=REPLICAS...]",
     flags=(_DETACH,),
     least=1,
     most=None,
 )
-RM = Command(remove, "SERVICE [SERVICE...]", least=1, most=None)
+RM = Command(run_service_rm, "SERVICE [SERVICE...]", least=1, most=None)

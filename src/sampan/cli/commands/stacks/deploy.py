@@ -1,24 +1,24 @@
-"""`stack deploy`: makes or brings up to date what a stack's files ask for.
+"""`stack deploy`: creates or updates what a stack's files ask for.
 
-Networks first, then secrets and configs, then services: what refers comes after what it refers to.
-Existing networks, secrets and configs are kept (the latter two can't change but for labels).
+Networks come first, then secrets and configs, then the services that refer to them. Existing
+networks are kept.
 """
 
 from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.services.verbs import path, post
+from sampan.cli.commands.services.verbs import post_spec, service_path
 from sampan.cli.commands.stacks.dry_run import show_plan
 from sampan.cli.commands.stacks.files import FILES, load_stack
 from sampan.cli.commands.stacks.objects import (
-    files_of,
-    missing_networks,
-    unwanted_services,
-    wanted_services,
+    list_missing_networks,
+    list_unwanted_services,
+    pair_files,
+    pair_services,
 )
 from sampan.cli.flags import Flag
 from sampan.client.exchange import quote
-from sampan.compose.stack.container import stack_labels
+from sampan.compose.stack.container import add_stack_label
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
-    from sampan.compose.model.model import Network, Project
+    from sampan.compose.model.model import ComposeNetwork, Project
 
     Document = dict[str, Any]
 
@@ -38,7 +38,7 @@ def _check_name(name: str) -> None:
         raise Exit(1, f"invalid stack name: {name!r}")
 
 
-def run(context: Context, flags: Flags, words: list[str]) -> int:
+def run_stack_deploy(context: Context, flags: Flags, words: list[str]) -> int:
     name = words[0]
     _check_name(name)
     policy = flags.text("resolve-image")
@@ -68,22 +68,22 @@ def run(context: Context, flags: Flags, words: list[str]) -> int:
 
 
 def _prune(context: Context, project: Project) -> None:
-    for service in unwanted_services(context, project):
+    for service in list_unwanted_services(context, project):
         context.say(f"Removing service {service['Spec']['Name']}")
-        context.client.delete(path(service["ID"]))
+        context.client.delete(service_path(service["ID"]))
 
 
 def _make_networks(context: Context, project: Project) -> None:
-    for name, network in missing_networks(context, project).items():
+    for name, network in list_missing_networks(context, project).items():
         context.say(f"Creating network {name}")
-        context.client.post("/networks/create", body=_network_body(project, network, name))
+        context.client.post("/networks/create", body=_make_network_body(project, network, name))
 
 
-def _network_body(project: Project, network: Network, name: str) -> Document:
+def _make_network_body(project: Project, network: ComposeNetwork, name: str) -> Document:
     body: Document = {
         "Name": name,
         "Driver": network.driver or "overlay",
-        "Labels": stack_labels(project, network.labels),
+        "Labels": add_stack_label(project, network.labels),
         "Options": dict(network.driver_opts) or None,
         "Internal": network.internal,
         "Attachable": network.attachable,
@@ -102,7 +102,8 @@ def _network_body(project: Project, network: Network, name: str) -> Document:
 
 
 def _make_files(context: Context, project: Project, kind: str) -> None:
-    for body, found in files_of(context, project, kind):
+    """Create or update the stack's secrets or configs, as `kind` says."""
+    for body, found in pair_files(context, project, kind):
         if found is None:
             context.say(f"Creating {kind} {body['Name']}")
             context.client.post(f"/{kind}s/create", body=body)
@@ -112,8 +113,8 @@ def _make_files(context: Context, project: Project, kind: str) -> None:
 
 
 def _make_services(context: Context, flags: Flags, project: Project, policy: str) -> list[str]:
-    """Ids of what was made or changed."""
-    from sampan.cli.serviceflags.references import auth_headers
+    """Create or update the stack's services, and return their ids."""
+    from sampan.cli.serviceflags.references import make_auth_headers
 
     identifiers: dict[tuple[str, str], str] = {}
 
@@ -124,25 +125,27 @@ def _make_services(context: Context, flags: Flags, project: Project, policy: str
         return identifiers[key]
 
     changed = []
-    for spec, held, note in wanted_services(context, project, policy, identify):
-        headers = auth_headers(context, spec, send=flags.on("with-registry-auth"))
+    for spec, held, note in pair_services(context, project, policy, identify):
+        headers = make_auth_headers(context, spec, send=flags.on("with-registry-auth"))
         if held is None:
             context.say(f"Creating service {spec['Name']}")
             context.err(note)
-            changed.append(post(context, "/services/create", spec, headers=headers)["ID"])
+            changed.append(post_spec(context, "/services/create", spec, headers=headers)["ID"])
         else:
             context.say(f"Updating service {spec['Name']} (id: {held['ID']})")
             context.err(note)
             query = [("version", str(held["Version"]["Index"]))]
             if not headers:
                 query.append(("registryAuthFrom", "spec"))
-            post(context, path(held["ID"], "/update"), spec, query=query, headers=headers)
+            post_spec(
+                context, service_path(held["ID"], "/update"), spec, query=query, headers=headers
+            )
             changed.append(held["ID"])
     return changed
 
 
 DEPLOY = Command(
-    run,
+    run_stack_deploy,
     "[OPTIONS] STACK",
     flags=(
         FILES,

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from sampan.cli.commands.stacks.objects import (
-    files_of,
-    missing_networks,
-    unwanted_services,
-    wanted_services,
+    list_missing_networks,
+    list_unwanted_services,
+    pair_files,
+    pair_services,
 )
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
-from sampan.compose.stack.differences import differences, replaces_tasks
+from sampan.compose.stack.differences import list_differences, must_replace_tasks
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ Line = tuple[str, str, str, str]  # what is done, to what kind, its name, why
 
 
 def show_plan(context: Context, flags: Flags, project: Project) -> int:
-    """0 when nothing would change."""
+    """Print what a deployment would do; return 0 if nothing would change, else 2."""
     lines = list(_plan(context, flags, project))
     for act, kind, name, reason in lines:
         context.say(f"{act:<8} {kind:<9} {name}: {reason}")
@@ -41,21 +41,21 @@ def show_plan(context: Context, flags: Flags, project: Project) -> int:
 
 
 def _plan(context: Context, flags: Flags, project: Project) -> Iterator[Line]:
-    for service in unwanted_services(context, project):
+    for service in list_unwanted_services(context, project):
         reason = "the files don't name it any more"
         if flags.on("prune"):
             yield "remove", "service", service["Spec"]["Name"], reason
         else:
             yield KEEP, "service", service["Spec"]["Name"], f"{reason}; --prune removes it"
-    for name in missing_networks(context, project):
+    for name in list_missing_networks(context, project):
         yield "create", "network", name, NEW
     for kind in ("secret", "config"):
-        for body, found in files_of(context, project, kind):
-            yield _file_line(context, kind, body, found)
-    yield from _services(context, flags, project)
+        for body, found in pair_files(context, project, kind):
+            yield _plan_file(context, kind, body, found)
+    yield from _plan_services(context, flags, project)
 
 
-def _file_line(context: Context, kind: str, body: Document, found: Document | None) -> Line:
+def _plan_file(context: Context, kind: str, body: Document, found: Document | None) -> Line:
     name = body["Name"]
     if found is None:
         return "create", kind, name, NEW
@@ -68,8 +68,11 @@ def _file_line(context: Context, kind: str, body: Document, found: Document | No
 
 
 def _has_other_content(context: Context, kind: str, body: Document, found: Document) -> bool:
-    """Secrets are never shown, so the swarm is asked: an update from a version that never was is
-    refused in any case, for its content before its version."""
+    """Return whether a config or secret in the swarm differs from the one in `body`.
+
+    Secrets can't be read. So an update from version 0 is sent, which always fails: with 400 if the
+    content differs, since the swarm checks that before the version.
+    """
     if kind == "config":
         return bool(found["Spec"].get("Data") != body["Data"])
     unlabelled = {**body, "Labels": {}}
@@ -80,19 +83,19 @@ def _has_other_content(context: Context, kind: str, body: Document, found: Docum
     return False
 
 
-def _services(context: Context, flags: Flags, project: Project) -> Iterator[Line]:
+def _plan_services(context: Context, flags: Flags, project: Project) -> Iterator[Line]:
     def identify(kind: str, name: str) -> str:
-        """What is to be made yet has no id."""
+        """Return a secret's or config's id, or "" if it is yet to be created."""
         return str((context.client.find(f"/{kind}s/{quote(name)}") or {}).get("ID", ""))
 
     policy = flags.text("resolve-image")
-    for spec, held, _ in wanted_services(context, project, policy, identify):
+    for spec, held, _ in pair_services(context, project, policy, identify):
         if held is None:
             yield "create", "service", spec["Name"], NEW
             continue
         before = held["Spec"]
-        if found := differences(before, spec):
-            what = "tasks are replaced" if replaces_tasks(before, spec) else "tasks run on"
+        if found := list_differences(before, spec):
+            what = "tasks are replaced" if must_replace_tasks(before, spec) else "tasks run on"
             yield "update", "service", spec["Name"], f"{'; '.join(found)} ({what})"
         else:
             yield KEEP, "service", spec["Name"], SAME

@@ -1,4 +1,4 @@
-"""The Compose files of a stack: flags, loading, and what a swarm can't do refused with its line."""
+"""The Compose files of a stack, and `stack config`, which prints them merged and interpolated."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from sampan.cli.flags import Flag
 from sampan.compose.load.load import LoadOptions, load_project, load_tree
 from sampan.compose.load.text import read_yaml_text
 from sampan.compose.model.encode import to_yaml
-from sampan.compose.stack.config import stack_yaml
-from sampan.compose.stack.spec import refusal
+from sampan.compose.stack.config import render_stack
+from sampan.compose.stack.spec import find_unsupported_key
 from sampan.lib.records import replace
 
 TYPE_CHECKING = False
@@ -23,7 +23,7 @@ FILES = Flag("compose-file", "c", "strings", 'Path to a Compose file, or "-" to 
 NAME = "stack"  # a file of a stack has no name of its own
 
 
-def options_of(context: Context, flags: Flags, name: str) -> LoadOptions:
+def make_load_options(context: Context, flags: Flags, name: str) -> LoadOptions:
     files = flags.items("compose-file")
     if not files:
         raise Exit(1, "Please specify a Compose file (with --compose-file)")
@@ -37,10 +37,10 @@ def options_of(context: Context, flags: Flags, name: str) -> LoadOptions:
 
 
 def load_stack(context: Context, flags: Flags, name: str, *, normalise: bool = True) -> Project:
-    """Raises ComposeError naming file and line, Exit."""
-    options = options_of(context, flags, name)
+    """Load a stack's files. Raises Exit, or ComposeError for keys that a swarm doesn't support."""
+    options = make_load_options(context, flags, name)
     loaded = load_tree(replace(options, normalise=False))
-    if (found := refusal(loaded.tree)) is not None:
+    if (found := find_unsupported_key(loaded.tree)) is not None:
         raise loaded.notes.located(found)
     project = load_project(replace(options, normalise=normalise))
     for warning in project.warnings:
@@ -49,18 +49,20 @@ def load_stack(context: Context, flags: Flags, name: str, *, normalise: bool = T
     return project
 
 
-def run(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_stack_config(context: Context, flags: Flags, _words: list[str]) -> int:
     if flags.on("skip-interpolation"):
-        options = replace(options_of(context, flags, NAME), interpolate=False, normalise=False)
+        options = replace(
+            make_load_options(context, flags, NAME), interpolate=False, normalise=False
+        )
         context.out(to_yaml(load_tree(options).tree))
         return 0
     project = load_stack(context, flags, NAME, normalise=False)
-    context.out(to_yaml(stack_yaml(project, project.version)))
+    context.out(to_yaml(render_stack(project, project.version)))
     return 0
 
 
 CONFIG = Command(
-    run,
+    run_stack_config,
     "[OPTIONS]",
     flags=(
         FILES,

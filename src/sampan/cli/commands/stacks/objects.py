@@ -1,4 +1,4 @@
-"""What a stack's files ask for, beside what there is: to deploy it, or to say what that does."""
+"""The objects that a stack's files ask for, each beside the one that the swarm has."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from pathlib import Path
 from sampan.cli.command import Exit
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
-from sampan.compose.stack.container import NAMESPACE, scoped, stack_labels
+from sampan.compose.stack.container import NAMESPACE, add_stack_label, prefix_with_stack
 from sampan.compose.stack.differences import has_same_tasks
-from sampan.compose.stack.spec import IMAGE, service_spec
+from sampan.compose.stack.spec import IMAGE, make_service_spec
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -18,35 +18,35 @@ if TYPE_CHECKING:
     from typing import Any
 
     from sampan.cli.context import Context
-    from sampan.compose.model.model import FileObject, Network, Project
+    from sampan.compose.model.model import ComposeNetwork, FileObject, Project
 
     Document = dict[str, Any]
 
 GLOBAL_NETWORKS = frozenset({"host", "none", "bridge"})
 
 
-def of_stack(context: Context, kind: str, name: str) -> list[Document]:
-    """Objects of one kind (`services`, `networks`, ...) with the label of the stack."""
+def list_stack_objects(context: Context, kind: str, name: str) -> list[Document]:
+    """Return the objects of one kind (`services`, `networks`, ...) with the stack's label."""
     query = encode_filters({"label": [f"{NAMESPACE}={name}"]})
     found: list[Document] = context.client.get(f"/{kind}", query)
     return found
 
 
-def unwanted_services(context: Context, project: Project) -> list[Document]:
-    """Those of the stack that its files don't name any more."""
-    wanted = {scoped(project, name) for name in project.services}
-    there = of_stack(context, "services", project.name)
+def list_unwanted_services(context: Context, project: Project) -> list[Document]:
+    """Return the stack's services that its files no longer name."""
+    wanted = {prefix_with_stack(project, name) for name in project.services}
+    there = list_stack_objects(context, "services", project.name)
     return [service for service in there if service["Spec"]["Name"] not in wanted]
 
 
-def missing_networks(context: Context, project: Project) -> dict[str, Network]:
-    """By name. Raises Exit for an external one that isn't there."""
+def list_missing_networks(context: Context, project: Project) -> dict[str, ComposeNetwork]:
+    """Return the networks to create, by name. Raises Exit if an external one is missing."""
     used = {key for service in project.services.values() for key in service.networks}
-    there = {network["Name"] for network in of_stack(context, "networks", project.name)}
+    there = {network["Name"] for network in list_stack_objects(context, "networks", project.name)}
     found = {}
     for key in sorted(used):
         network = project.networks[key]
-        name = network.name or scoped(project, key)
+        name = network.name or prefix_with_stack(project, key)
         if network.external:
             _check_external(context, name)
         elif name not in there:
@@ -72,26 +72,26 @@ def _check_external(context: Context, name: str) -> None:
         )
 
 
-def files_of(
+def pair_files(
     context: Context, project: Project, kind: str
 ) -> Iterator[tuple[Document, Document | None]]:
-    """Secrets or configs: what each shall be, and the one that is there."""
+    """Yield each secret's or config's wanted spec, with the existing object or None."""
     objects = project.secrets if kind == "secret" else project.configs
     for key, each in sorted(objects.items()):
         if each.external:
             continue
-        name = each.name or scoped(project, key)
+        name = each.name or prefix_with_stack(project, key)
         body: Document = {
             "Name": name,
-            "Labels": stack_labels(project, each.labels),
-            "Data": base64.b64encode(_content(project, each, name)).decode(),
+            "Labels": add_stack_label(project, each.labels),
+            "Data": base64.b64encode(_read_content(project, each, name)).decode(),
         }
         if each.template_driver:
             body["Templating"] = {"Name": each.template_driver}
         yield body, context.client.find(f"/{kind}s/{quote(name)}")
 
 
-def _content(project: Project, each: FileObject, name: str) -> bytes:
+def _read_content(project: Project, each: FileObject, name: str) -> bytes:
     if not each.file:
         return each.content.encode("utf-8", "surrogateescape")
     file = project.working_dir / each.file
@@ -101,18 +101,23 @@ def _content(project: Project, each: FileObject, name: str) -> bytes:
         raise Exit(1, f"{name}: {file}: {error.strerror}") from error
 
 
-def wanted_services(
+def pair_services(
     context: Context, project: Project, policy: str, identify: Callable[[str, str], str]
 ) -> Iterator[tuple[Document, Document | None, str]]:
-    """What each service shall be, the one that is there, and a note on its image."""
+    """Yield each service's wanted spec, the existing service or None, and a warning or "".
+
+    `policy` says when images are pinned to a digest. `identify` finds a secret's or config's id.
+    """
     from sampan.cli.serviceflags.references import pin_image
 
-    there = {each["Spec"]["Name"]: each for each in of_stack(context, "services", project.name)}
+    there = {
+        each["Spec"]["Name"]: each for each in list_stack_objects(context, "services", project.name)
+    }
     networks = (
         {each["Id"]: each["Name"] for each in context.client.get("/networks")} if there else {}
     )
     for service in project.services.values():
-        spec = service_spec(project, service, identify)
+        spec = make_service_spec(project, service, identify)
         held = there.get(spec["Name"])
         note, same = "", False
         if held is not None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from sampan.cli.command import Command
-from sampan.cli.commands.stacks.objects import of_stack
+from sampan.cli.commands.stacks.objects import list_stack_objects
 from sampan.cli.flags import Flag
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
@@ -24,10 +24,10 @@ TRIES, PAUSE_S = 25, 0.2
 ENDED = frozenset({"complete", "shutdown", "failed", "rejected", "remove", "orphaned"})
 
 
-def run(context: Context, flags: Flags, names: list[str]) -> int:
+def run_stack_rm(context: Context, flags: Flags, names: list[str]) -> int:
     status = 0
     for name in names:
-        found = {kind: of_stack(context, kind, name) for kind in KINDS}
+        found = {kind: list_stack_objects(context, kind, name) for kind in KINDS}
         if not any(found.values()):
             context.err(f"Nothing found in stack: {name}\n")
             continue
@@ -36,12 +36,12 @@ def run(context: Context, flags: Flags, names: list[str]) -> int:
                 if not _remove(context, kind, item):
                     status = 1
         if not flags.on("detach"):
-            _wait(context, name)
+            _wait_for_tasks(context, name)
     return status
 
 
 def _remove(context: Context, kind: str, item: dict[str, Any]) -> bool:
-    """A network may be in use for a moment yet: its containers are on their way out."""
+    """Remove one object and return whether it worked; retry a network while containers leave it."""
     is_network = kind == "networks"
     identifier = item["Id"] if is_network else item["ID"]
     label = item["Name"] if is_network else item["Spec"]["Name"]
@@ -59,7 +59,7 @@ def _remove(context: Context, kind: str, item: dict[str, Any]) -> bool:
     return False
 
 
-def _wait(context: Context, name: str) -> None:
+def _wait_for_tasks(context: Context, name: str) -> None:
     query = encode_filters({"label": [f"{NAMESPACE}={name}"]})
     while any(
         task["Status"].get("State") not in ENDED for task in context.client.get("/tasks", query)
@@ -68,7 +68,7 @@ def _wait(context: Context, name: str) -> None:
 
 
 RM = Command(
-    run,
+    run_stack_rm,
     "[OPTIONS] STACK [STACK...]",
     flags=(
         Flag(

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from sampan.cli.command import PROGRAM, Command, Exit
-from sampan.cli.commands.swarm.settings_flags import SETTINGS, lay_over
-from sampan.cli.commands.swarm.tokens import join_command, unlock_notice
+from sampan.cli.commands.swarm.settings_flags import SETTINGS, apply_settings
+from sampan.cli.commands.swarm.tokens import format_join_command, format_unlock_notice
 from sampan.cli.flags import Flag
 
 TYPE_CHECKING = False
@@ -18,7 +18,7 @@ LISTEN = "0.0.0.0:2377"
 AVAILABILITIES = ("active", "pause", "drain")
 
 
-def _availability(text: str) -> str:
+def _check_availability(text: str) -> str:
     if text not in AVAILABILITIES:
         raise ValueError(
             f'invalid availability "{text}", only "active", "pause" and "drain" are supported'
@@ -26,8 +26,8 @@ def _availability(text: str) -> str:
     return text
 
 
-def address(text: str) -> str:
-    """host[:port], with the port of swarms when there is none."""
+def add_default_port(text: str) -> str:
+    """Return host[:port] with the port 2377 if it has none. Raises ValueError."""
     host, colon, port = text.rpartition(":")
     if text.startswith("[") and text.endswith("]"):
         return f"{text}:2377"
@@ -51,7 +51,7 @@ _COMMON = (
         "string",
         'Availability of the node ("active", "pause", "drain")',
         shown="active",
-        check=_availability,
+        check=_check_availability,
     ),
     Flag("data-path-addr", "", "string", "Address or interface to use for data path traffic"),
     Flag(
@@ -60,12 +60,12 @@ _COMMON = (
         "node-addr",
         'Listen address (format: "<ip|interface>[:port]")',
         default=LISTEN,
-        check=address,
+        check=add_default_port,
     ),
 )
 
 
-def init(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_swarm_init(context: Context, flags: Flags, _words: list[str]) -> int:
     spec: dict[str, Any] = {
         "Labels": None,
         "Orchestration": {},
@@ -75,7 +75,7 @@ def init(context: Context, flags: Flags, _words: list[str]) -> int:
         "TaskDefaults": {},
         "EncryptionConfig": {"AutoLockManagers": False},
     }
-    lay_over(spec, flags)
+    apply_settings(spec, flags)
     body = {
         "ListenAddr": flags.text("listen-addr"),
         "AdvertiseAddr": flags.text("advertise-addr"),
@@ -91,17 +91,17 @@ def init(context: Context, flags: Flags, _words: list[str]) -> int:
     client = context.client
     node = client.post("/swarm/init", body=body)
     context.say(f"Swarm initialized: current node ({node}) is now a manager.\n")
-    context.out(join_command(client, node, "worker"))
+    context.out(format_join_command(client, node, "worker"))
     context.out(
         f"To add a manager to this swarm, run '{PROGRAM} swarm join-token manager' and follow "
         "the instructions.\n\n"
     )
     if flags.on("autolock"):
-        context.out(unlock_notice(client.get("/swarm/unlockkey")["UnlockKey"]))
+        context.out(format_unlock_notice(client.get("/swarm/unlockkey")["UnlockKey"]))
     return 0
 
 
-def join(context: Context, flags: Flags, words: list[str]) -> int:
+def run_swarm_join(context: Context, flags: Flags, words: list[str]) -> int:
     body = {
         "ListenAddr": flags.text("listen-addr"),
         "AdvertiseAddr": flags.text("advertise-addr"),
@@ -117,13 +117,13 @@ def join(context: Context, flags: Flags, words: list[str]) -> int:
     return 0
 
 
-def leave(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_swarm_leave(context: Context, flags: Flags, _words: list[str]) -> int:
     context.client.post("/swarm/leave", [("force", "1")] if flags.on("force") else [])
     context.say("Node left the swarm.")
     return 0
 
 
-def unlock(context: Context, _flags: Flags, _words: list[str]) -> int:
+def run_swarm_unlock(context: Context, _flags: Flags, _words: list[str]) -> int:
     import sys
 
     state = (context.client.get("/info").get("Swarm") or {}).get("LocalNodeState", "")
@@ -142,7 +142,7 @@ def unlock(context: Context, _flags: Flags, _words: list[str]) -> int:
 
 
 INIT = Command(
-    init,
+    run_swarm_init,
     "[OPTIONS]",
     flags=(
         *_COMMON,
@@ -161,15 +161,15 @@ INIT = Command(
     ),
 )
 JOIN = Command(
-    join,
+    run_swarm_join,
     "[OPTIONS] HOST:PORT",
     flags=(*_COMMON, Flag("token", "", "string", "Token for entry into the swarm")),
     least=1,
     most=1,
 )
 LEAVE = Command(
-    leave,
+    run_swarm_leave,
     "[OPTIONS]",
     flags=(Flag("force", "f", "bool", "Force this node to leave the swarm, ignoring warnings"),),
 )
-UNLOCK = Command(unlock, "")
+UNLOCK = Command(run_swarm_unlock, "")

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.swarm.settings_flags import SETTINGS, external_ca, lay_over
-from sampan.cli.commands.swarm.tokens import unlock_notice
+from sampan.cli.commands.swarm.settings_flags import SETTINGS, apply_settings, parse_external_ca
+from sampan.cli.commands.swarm.tokens import format_unlock_notice
 from sampan.cli.flags import Flag
 
 TYPE_CHECKING = False
@@ -23,22 +23,22 @@ def _post(client: Client, swarm: dict[str, Any], spec: dict[str, Any]) -> None:
     client.post("/swarm/update", [("version", str(swarm["Version"]["Index"])), *KEEP], spec)
 
 
-def update(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_swarm_update(context: Context, flags: Flags, _words: list[str]) -> int:
     if not any(flags.given(flag.name) for flag in UPDATE.flags):
         raise Exit(1, "you must provide one or more flags when using this command")
     client = context.client
     swarm = client.get("/swarm")
     spec = swarm["Spec"]
     locked = spec["EncryptionConfig"]["AutoLockManagers"]
-    lay_over(spec, flags)
+    apply_settings(spec, flags)
     _post(client, swarm, spec)
     context.say("Swarm updated.")
     if flags.on("autolock") and not locked:
-        context.out(unlock_notice(client.get("/swarm/unlockkey")["UnlockKey"]))
+        context.out(format_unlock_notice(client.get("/swarm/unlockkey")["UnlockKey"]))
     return 0
 
 
-def authority(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_swarm_ca(context: Context, flags: Flags, _words: list[str]) -> int:
     client = context.client
     swarm = client.get("/swarm")
     if not flags.on("rotate"):
@@ -53,7 +53,7 @@ def authority(context: Context, flags: Flags, _words: list[str]) -> int:
     if flags.given("ca-key") and not flags.given("ca-cert"):
         raise Exit(1, "the --ca-key flag requires the --ca-cert flag")
     spec = swarm["Spec"]
-    lay_over(spec, flags)
+    apply_settings(spec, flags)
     config = spec["CAConfig"]
     config["ForceRotate"] = config.get("ForceRotate", 0) + 1
     config["SigningCACert"] = flags.text("ca-cert")
@@ -61,12 +61,12 @@ def authority(context: Context, flags: Flags, _words: list[str]) -> int:
     _post(client, swarm, spec)
     if flags.on("detach"):
         return 0
-    context.out(_rotated(client))
+    context.out(_wait_for_rotation(client))
     return 0
 
 
-def _rotated(client: Client) -> str:
-    """The new root, once all nodes have certificates of it."""
+def _wait_for_rotation(client: Client) -> str:
+    """Wait until all nodes have certificates of the new root, and return that root."""
     import time
 
     while True:
@@ -76,7 +76,7 @@ def _rotated(client: Client) -> str:
         time.sleep(PAUSE_S)
 
 
-def _file(path: str) -> str:
+def _read_pem(path: str) -> str:
     from pathlib import Path
 
     try:
@@ -86,19 +86,27 @@ def _file(path: str) -> str:
 
 
 UPDATE = Command(
-    update,
+    run_swarm_update,
     "[OPTIONS]",
     flags=(*SETTINGS, Flag("autolock", "", "bool", "Change manager autolocking setting")),
 )
 CA = Command(
-    authority,
+    run_swarm_ca,
     "[OPTIONS]",
     flags=(
-        Flag("ca-cert", "", "pem-file", "File with the new cluster's CA certificate", check=_file),
-        Flag("ca-key", "", "pem-file", "File with the new cluster's CA key", check=_file),
+        Flag(
+            "ca-cert", "", "pem-file", "File with the new cluster's CA certificate", check=_read_pem
+        ),
+        Flag("ca-key", "", "pem-file", "File with the new cluster's CA key", check=_read_pem),
         Flag("cert-expiry", "", "duration", "Validity period for node certificates"),
         Flag("detach", "d", "bool", "Exit immediately instead of waiting for the rotation"),
-        Flag("external-ca", "", "external-ca", "Certificate signing endpoints", check=external_ca),
+        Flag(
+            "external-ca",
+            "",
+            "external-ca",
+            "Certificate signing endpoints",
+            check=parse_external_ca,
+        ),
         Flag("quiet", "q", "bool", "Suppress progress output"),
         Flag("rotate", "", "bool", "Rotate the swarm CA"),
     ),

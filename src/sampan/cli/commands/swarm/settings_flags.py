@@ -13,14 +13,14 @@ if TYPE_CHECKING:
 _FORM = "invalid field '{}' must be a key=value pair"
 
 
-def external_ca(text: str) -> dict[str, Any]:
-    """protocol=cfssl,url=https://..,cacert=FILE and further options."""
+def parse_external_ca(text: str) -> dict[str, Any]:
+    """Parse `protocol=cfssl,url=https://..,cacert=FILE` and further options. Raises ValueError."""
     from pathlib import Path
 
-    from sampan.cli.runflags.mounts import fields_of
+    from sampan.cli.runflags.mounts import split_fields
 
     authority: dict[str, Any] = {"Protocol": "", "URL": "", "Options": {}, "CACert": ""}
-    for field in fields_of(text):
+    for field in split_fields(text):
         key, equals, value = field.partition("=")
         if not equals:
             raise ValueError(_FORM.format(field))
@@ -52,7 +52,7 @@ SETTINGS = (
         "",
         "external-ca",
         "Specifications of one or more certificate signing endpoints",
-        check=external_ca,
+        check=parse_external_ca,
     ),
     Flag("max-snapshots", "", "uint", "Number of additional snapshots to retain"),
     Flag("snapshot-interval", "", "uint", "Number of entries between snapshots", shown="10000"),
@@ -71,7 +71,7 @@ _MEMBERS = {
 }
 
 
-def lay_over(spec: dict[str, Any], flags: Flags) -> None:
+def apply_settings(spec: dict[str, Any], flags: Flags) -> None:
     """Write the values of the flags that were given into a swarm's spec."""
     for name, (section, key) in _MEMBERS.items():
         if flags.given(name):

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 ROLES = ("worker", "manager")
 
 
-def join_command(client: Client, node_id: str, role: str) -> str:
-    """How to add a node; empty when this one has no address to join at."""
+def format_join_command(client: Client, node_id: str, role: str) -> str:
+    """Return the instructions for adding a node, or "" if this node is no manager."""
     node = client.get(f"/nodes/{quote(node_id)}")
     tokens = client.get("/swarm")["JoinTokens"]
     manager = node.get("ManagerStatus")
@@ -29,7 +29,7 @@ def join_command(client: Client, node_id: str, role: str) -> str:
     )
 
 
-def unlock_notice(key: str) -> str:
+def format_unlock_notice(key: str) -> str:
     return (
         f"To unlock a swarm manager after it restarts, run the `{PROGRAM} swarm unlock`\n"
         f"command and provide the following key:\n\n    {key}\n\n"
@@ -41,7 +41,7 @@ def unlock_notice(key: str) -> str:
 def rotate(
     client: Client, *, worker: bool = False, manager: bool = False, key: bool = False
 ) -> None:
-    """Posts the swarm's spec as it is, with what shall be made anew."""
+    """Make the swarm renew the chosen join tokens or its unlock key."""
     swarm = client.get("/swarm")
     query = [
         ("version", str(swarm["Version"]["Index"])),
@@ -52,7 +52,7 @@ def rotate(
     client.post("/swarm/update", query, swarm["Spec"])
 
 
-def join_token(context: Context, flags: Flags, words: list[str]) -> int:
+def run_swarm_join_token(context: Context, flags: Flags, words: list[str]) -> int:
     role, client = words[0], context.client
     if role not in ROLES:
         raise Exit(1, f"unknown role {role}")
@@ -65,11 +65,11 @@ def join_token(context: Context, flags: Flags, words: list[str]) -> int:
         context.say(tokens["Manager" if role == "manager" else "Worker"])
         return 0
     node = client.get("/info")["Swarm"]["NodeID"]
-    context.out(join_command(client, node, role))
+    context.out(format_join_command(client, node, role))
     return 0
 
 
-def unlock_key(context: Context, flags: Flags, _words: list[str]) -> int:
+def run_swarm_unlock_key(context: Context, flags: Flags, _words: list[str]) -> int:
     client = context.client
     if flags.on("rotate"):
         if not client.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
@@ -80,20 +80,20 @@ def unlock_key(context: Context, flags: Flags, _words: list[str]) -> int:
     key = client.get("/swarm/unlockkey")["UnlockKey"]
     if not key:
         raise Exit(1, "no unlock key is set")
-    context.out(key + "\n" if flags.on("quiet") else unlock_notice(key))
+    context.out(key + "\n" if flags.on("quiet") else format_unlock_notice(key))
     return 0
 
 
 _QUIET = Flag("quiet", "q", "bool", "Only display token")
 JOIN_TOKEN = Command(
-    join_token,
+    run_swarm_join_token,
     "[OPTIONS] (worker|manager)",
     flags=(_QUIET, Flag("rotate", "", "bool", "Rotate join token")),
     least=1,
     most=1,
 )
 UNLOCK_KEY = Command(
-    unlock_key,
+    run_swarm_unlock_key,
     "[OPTIONS]",
     flags=(_QUIET, Flag("rotate", "", "bool", "Rotate unlock key")),
 )

@@ -1,4 +1,4 @@
-"""`secret` and `config` with all their verbs. The two differ in their words only."""
+"""`secret` and `config` with all their verbs, which differ only in their words."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ from sampan.cli.commands.inspect import show_or_describe
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag
 from sampan.cli.human import (
-    age,
-    label_heading,
-    label_of,
-    label_text,
-    natural_order,
-    seconds_of,
-    utc_text,
+    format_age,
+    format_labels,
+    format_utc,
+    make_label_getter,
+    make_label_heading,
+    make_natural_key,
+    parse_seconds,
 )
 from sampan.cli.output import Listing
-from sampan.cli.runflags.checks import label
+from sampan.cli.runflags.checks import parse_label
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def _content(path: str) -> bytes:
+def _read_content(path: str) -> bytes:
     import sys
     from pathlib import Path
 
@@ -42,7 +42,7 @@ def _content(path: str) -> bytes:
         ) from error
 
 
-def pretty(item: dict[str, Any], kind: str) -> str:
+def format_file(item: dict[str, Any], kind: str) -> str:
     import base64
 
     spec = item["Spec"]
@@ -56,18 +56,18 @@ def pretty(item: dict[str, Any], kind: str) -> str:
     if is_secret:
         text += f"Driver:            {(spec.get('Driver') or {}).get('Name', '')}\n"
     gap = " " * 8 if is_secret else " " * 12 + "\t"
-    text += f"Created at:{gap}{utc_text(item['CreatedAt'])}\n"
-    text += f"Updated at:{gap}{utc_text(item['UpdatedAt'])}\n"
+    text += f"Created at:{gap}{format_utc(item['CreatedAt'])}\n"
+    text += f"Updated at:{gap}{format_utc(item['UpdatedAt'])}\n"
     for number, edition in enumerate(item.get("Editions") or ()):
         text += "" if number else "Editions:\n"
-        text += f" {edition['Number']}  {utc_text(edition['CreatedAt'])}\n"
+        text += f" {edition['Number']}  {format_utc(edition['CreatedAt'])}\n"
     if not is_secret:
         text += f"Data:\n{base64.b64decode(spec.get('Data', '')).decode(errors='replace')}\n"
     return text
 
 
-class Kind:
-    """The verbs of one of the two."""
+class SwarmFileVerbs:
+    """The verbs of `secret` or of `config`."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -85,7 +85,7 @@ class Kind:
             raise Exit(1, f"{self.name} file is required")
         body: dict[str, object] = {"Name": words[0], "Labels": flags.mapping("label")}
         if len(words) > 1:
-            body["Data"] = base64.b64encode(_content(words[1])).decode()
+            body["Data"] = base64.b64encode(_read_content(words[1])).decode()
         if driver:
             body["Driver"] = {"Name": driver}
         if template := flags.text("template-driver"):
@@ -97,28 +97,31 @@ class Kind:
         def get(name: str) -> Any:
             return context.client.get(self.path(name))
 
-        return show_or_describe(context, flags, get, names, lambda one: pretty(one, self.name))
+        return show_or_describe(context, flags, get, names, lambda one: format_file(one, self.name))
 
     def show_all(self, context: Context, flags: Flags, _words: list[str]) -> int:
         query = encode_filters(flags.filters())
         items = context.client.get(f"/{self.name}s", query)
-        items.sort(key=lambda item: natural_order(item["Spec"]["Name"]))
+        items.sort(key=lambda item: make_natural_key(item["Spec"]["Name"]))
         if flags.on("quiet"):
             context.out("".join(item["ID"] + "\n" for item in items))
             return 0
         format_text = flags.text("format") or context.config.text(f"{self.name}Format")
-        context.out(self._listing().text(items, format_text))
+        context.out(self._make_listing().text(items, format_text))
         return 0
 
-    def _listing(self) -> Listing:
+    def _make_listing(self) -> Listing:
         columns: dict[str, Any] = {
             "ID": ("ID", lambda item: item["ID"]),
             "Name": ("NAME", lambda item: item["Spec"]["Name"]),
             "Driver": ("DRIVER", lambda item: (item["Spec"].get("Driver") or {}).get("Name", "")),
-            "CreatedAt": ("CREATED", lambda item: age(seconds_of(item["CreatedAt"]))),
-            "UpdatedAt": ("UPDATED", lambda item: age(seconds_of(item["UpdatedAt"]))),
-            "Labels": ("LABELS", lambda item: label_text(item["Spec"].get("Labels"))),
-            "Label": (label_heading, lambda item: label_of(item["Spec"].get("Labels"))),
+            "CreatedAt": ("CREATED", lambda item: format_age(parse_seconds(item["CreatedAt"]))),
+            "UpdatedAt": ("UPDATED", lambda item: format_age(parse_seconds(item["UpdatedAt"]))),
+            "Labels": ("LABELS", lambda item: format_labels(item["Spec"].get("Labels"))),
+            "Label": (
+                make_label_heading,
+                lambda item: make_label_getter(item["Spec"].get("Labels")),
+            ),
         }
         fields = ["ID", "Name", "Driver", "CreatedAt", "UpdatedAt"]
         if self.name == "config":
@@ -128,7 +131,7 @@ class Kind:
     def update(self, context: Context, flags: Flags, words: list[str]) -> int:
         import base64
 
-        data = base64.b64encode(_content(words[1])).decode()
+        data = base64.b64encode(_read_content(words[1])).decode()
         self._change(context, flags, words[0], "new", {"Data": data})
         return 0
 
@@ -139,6 +142,9 @@ class Kind:
     def _change(
         self, context: Context, flags: Flags, name: str, content: str, more: dict[str, str]
     ) -> None:
+        """Give a secret or config its "new" or "previous" content, and tell its users by the
+        flags.
+        """
         if flags.on("restart") and flags.text("signal"):
             raise Exit(1, "--signal and --restart can't be used together")
         held = context.client.get(self.path(name))
@@ -152,8 +158,8 @@ class Kind:
         return for_each(context, names, lambda name: context.client.delete(self.path(name)) or name)
 
 
-_SECRET, _CONFIG = Kind("secret"), Kind("config")
-_LABEL = Flag("label", "l", "list", "Labels", check=label)
+_SECRET, _CONFIG = SwarmFileVerbs("secret"), SwarmFileVerbs("config")
+_LABEL = Flag("label", "l", "list", "Labels", check=parse_label)
 _TEMPLATE = Flag("template-driver", "", "string", "Template driver")
 _LIST = (
     Flag("filter", "f", "filter", "Filter output based on conditions provided"),

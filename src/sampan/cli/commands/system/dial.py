@@ -1,7 +1,7 @@
 """`system dial-stdio`: standard input and output joined to the engine's API.
 
-Not for people: it's what a client elsewhere runs here, through ssh. The end of the input is passed
-on; the end of the engine's side ends the command.
+A client on another machine runs it through ssh. The end of the input is passed on, and the command
+ends when the engine closes the connection.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def _send_input(stream: Stream) -> None:
     stream.shutdown_write()
 
 
-def run(context: Context, _flags: Flags, _arguments: list[str]) -> int:
+def run_system_dial_stdio(context: Context, _flags: Flags, _arguments: list[str]) -> int:
     stream = dial(context.find_endpoint())
     _thread.start_new_thread(_send_input, (stream,))
     try:
@@ -44,4 +44,4 @@ def run(context: Context, _flags: Flags, _arguments: list[str]) -> int:
     return 0
 
 
-DIAL = Command(run, "")
+DIAL = Command(run_system_dial_stdio, "")

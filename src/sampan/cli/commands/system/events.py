@@ -1,4 +1,4 @@
-"""`events`: what happens in the engine, as it happens."""
+"""`events`: the engine's events, as they happen."""
 
 from __future__ import annotations
 
@@ -31,9 +31,10 @@ FIELDS = {
 _ABSENT = {"status": "", "id": "", "from": ""}
 
 
-def moment_text(text: str) -> str:
-    """`--since` and `--until` as the engine takes them: durations count back from now, but for
-    "0", which is the beginning. Raises InvalidArgument.
+def parse_time_flag(text: str) -> str:
+    """Convert `--since` or `--until` to Unix time. Raises InvalidArgument.
+
+    Durations count back from now; "0" is the beginning of time.
     """
     from sampan.lib.goduration import parse_duration_ns
     from sampan.lib.gotime import NANOS, now_ns, parse_ns
@@ -53,7 +54,7 @@ def moment_text(text: str) -> str:
     return f"{seconds}.{nanos:09d}"
 
 
-def _local(event: dict[str, Any]) -> str:
+def _format_local_time(event: dict[str, Any]) -> str:
     import time
 
     nanos = event.get("timeNano") or event.get("time", 0) * 10**9
@@ -64,14 +65,14 @@ def _local(event: dict[str, Any]) -> str:
     return f"{time.strftime('%Y-%m-%dT%H:%M:%S', local)}.{fraction:09d}{zone}"
 
 
-def _line(event: dict[str, Any]) -> str:
+def _format_line(event: dict[str, Any]) -> str:
     attributes = event["Actor"].get("Attributes") or {}
     shown = ", ".join(f"{key}={attributes[key]}" for key in sorted(attributes))
-    line = f"{_local(event)} {event['Type']} {event['Action']} {event['Actor']['ID']}"
+    line = f"{_format_local_time(event)} {event['Type']} {event['Action']} {event['Actor']['ID']}"
     return f"{line} ({shown})" if shown else line
 
 
-def _template(text: str) -> Template | None:
+def _parse_format(text: str) -> Template | None:
     if text in {"", "json"}:
         return None
     from sampan.lib.gotemplate.nodes import TemplateError
@@ -83,7 +84,7 @@ def _template(text: str) -> Template | None:
         raise Exit(TEMPLATE_STATUS, f"Error parsing format: {error}") from error
 
 
-def _row(event: dict[str, Any]) -> object:
+def _to_go_struct(event: dict[str, Any]) -> object:
     from sampan.lib.gotemplate.values import GoStruct
 
     actor = event["Actor"]
@@ -92,27 +93,27 @@ def _row(event: dict[str, Any]) -> object:
     return GoStruct(members, {**_ABSENT, **spelled})
 
 
-def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_events(context: Context, flags: Flags, _arguments: list[str]) -> int:
     query = [
-        (name, moment_text(flags.text(name))) for name in ("since", "until") if flags.text(name)
+        (name, parse_time_flag(flags.text(name))) for name in ("since", "until") if flags.text(name)
     ]
     query += encode_filters(flags.filters())
     format_text = flags.text("format")
-    template = _template(format_text)
+    template = _parse_format(format_text)
     response = context.client.call("GET", "/events", query=query)
     for event in context.client.objects(response):
         if template is not None:
-            context.out(render(template, _row(event)) + "\n")
+            context.out(render(template, _to_go_struct(event)) + "\n")
         elif format_text == "json":
             context.out(encode(event) + "\n")
         else:
-            context.out(_line(event) + "\n")
+            context.out(_format_line(event) + "\n")
         sys.stdout.flush()
     return 0
 
 
 EVENTS = Command(
-    run,
+    run_events,
     "[OPTIONS]",
     flags=(
         Flag("filter", "f", "filter", "Filter output based on conditions provided"),

@@ -1,4 +1,4 @@
-"""`info`: what the engine says about itself."""
+"""`info`: the engine's description of itself."""
 
 from __future__ import annotations
 
@@ -19,35 +19,35 @@ if TYPE_CHECKING:
 PLUGIN_KINDS = ("Volume", "Network", "Authorization", "Log")
 
 
-def _plain(label: str, value: object, indent: int = 1) -> str:
+def _format_line(label: str, value: object, indent: int = 1) -> str:
     return " " * indent + f"{label}: {value}".rstrip() + "\n"
 
 
-def _optional(info: Info, *fields: tuple[str, str]) -> str:
-    return "".join(_plain(label, info[key]) for label, key in fields if info.get(key))
+def _format_present(info: Info, *fields: tuple[str, str]) -> str:
+    return "".join(_format_line(label, info[key]) for label, key in fields if info.get(key))
 
 
-def _yes(value: object) -> str:
+def _format_bool(value: object) -> str:
     return "true" if value else "false"
 
 
-def _counts(info: Info) -> str:
+def _format_counts(info: Info) -> str:
     return (
-        _plain("Containers", info.get("Containers", 0))
-        + _plain("Running", info.get("ContainersRunning", 0), 2)
-        + _plain("Paused", info.get("ContainersPaused", 0), 2)
-        + _plain("Stopped", info.get("ContainersStopped", 0), 2)
-        + _plain("Images", info.get("Images", 0))
+        _format_line("Containers", info.get("Containers", 0))
+        + _format_line("Running", info.get("ContainersRunning", 0), 2)
+        + _format_line("Paused", info.get("ContainersPaused", 0), 2)
+        + _format_line("Stopped", info.get("ContainersStopped", 0), 2)
+        + _format_line("Images", info.get("Images", 0))
     )
 
 
-def _drivers(info: Info) -> str:
-    text = _optional(info, ("Server Version", "ServerVersion"), ("Storage Driver", "Driver"))
+def _format_drivers(info: Info) -> str:
+    text = _format_present(info, ("Server Version", "ServerVersion"), ("Storage Driver", "Driver"))
     for pair in info.get("DriverStatus") or ():
-        text += _plain(str(pair[0]), pair[1], 2)
+        text += _format_line(str(pair[0]), pair[1], 2)
     for pair in info.get("SystemStatus") or ():
-        text += _plain(str(pair[0]), pair[1])
-    text += _optional(
+        text += _format_line(str(pair[0]), pair[1])
+    text += _format_present(
         info,
         ("Logging Driver", "LoggingDriver"),
         ("Cgroup Driver", "CgroupDriver"),
@@ -57,37 +57,37 @@ def _drivers(info: Info) -> str:
     text += " Plugins:\n"
     for kind in PLUGIN_KINDS:
         if names := plugins.get(kind):
-            text += _plain(kind, " ".join(names), 2)
+            text += _format_line(kind, " ".join(names), 2)
     if info.get("CDISpecDirs"):
         text += " CDI spec directories:\n"
         text += "".join(f"  {folder}\n" for folder in info["CDISpecDirs"])
     return text
 
 
-def _swarm(info: Info) -> str:
+def _format_swarm(info: Info) -> str:
     swarm = info.get("Swarm") or {}
     state = swarm.get("LocalNodeState", "")
-    text = _plain("Swarm", state)
+    text = _format_line("Swarm", state)
     if state in {"", "inactive", "locked"}:
         return text
-    text += _plain("NodeID", swarm.get("NodeID", ""), 2)
+    text += _format_line("NodeID", swarm.get("NodeID", ""), 2)
     if swarm.get("Error"):
-        text += _plain("Error", swarm["Error"], 2)
+        text += _format_line("Error", swarm["Error"], 2)
     manager = bool(swarm.get("ControlAvailable"))
-    text += _plain("Is Manager", _yes(manager), 2)
+    text += _format_line("Is Manager", _format_bool(manager), 2)
     if manager:
-        text += _plain("ClusterID", (swarm.get("Cluster") or {}).get("ID", ""), 2)
-        text += _plain("Managers", swarm.get("Managers", 0), 2)
-        text += _plain("Nodes", swarm.get("Nodes", 0), 2)
-        text += _cluster(swarm.get("Cluster") or {})
-    text += _plain("Node Address", swarm.get("NodeAddr", ""), 2)
+        text += _format_line("ClusterID", (swarm.get("Cluster") or {}).get("ID", ""), 2)
+        text += _format_line("Managers", swarm.get("Managers", 0), 2)
+        text += _format_line("Nodes", swarm.get("Nodes", 0), 2)
+        text += _format_cluster(swarm.get("Cluster") or {})
+    text += _format_line("Node Address", swarm.get("NodeAddr", ""), 2)
     managers = sorted(each.get("Addr", "") for each in swarm.get("RemoteManagers") or ())
     if managers:
         text += "  Manager Addresses:\n" + "".join(f"   {address}\n" for address in managers)
     return text
 
 
-def _cluster(cluster: Info) -> str:
+def _format_cluster(cluster: Info) -> str:
     from sampan.lib.units import human_duration
 
     spec = cluster.get("Spec") or {}
@@ -112,31 +112,31 @@ def _cluster(cluster: Info) -> str:
         ("Force Rotate", authority.get("ForceRotate", 0), 3),
         (
             "Autolock Managers",
-            _yes((spec.get("EncryptionConfig") or {}).get("AutoLockManagers")),
+            _format_bool((spec.get("EncryptionConfig") or {}).get("AutoLockManagers")),
             2,
         ),
-        ("Root Rotation In Progress", _yes(cluster.get("RootRotationInProgress")), 2),
+        ("Root Rotation In Progress", _format_bool(cluster.get("RootRotationInProgress")), 2),
     ]
-    return "".join(_plain(label, value, indent) for label, value, indent in lines)
+    return "".join(_format_line(label, value, indent) for label, value, indent in lines)
 
 
-def _runtimes(info: Info) -> str:
+def _format_runtimes(info: Info) -> str:
     text = ""
     if info.get("Runtimes"):
-        text += _plain("Runtimes", " ".join(sorted(info["Runtimes"])))
-        text += _plain("Default Runtime", info.get("DefaultRuntime", ""))
-    text += _optional(info, ("Init Binary", "InitBinary"))
+        text += _format_line("Runtimes", " ".join(sorted(info["Runtimes"])))
+        text += _format_line("Default Runtime", info.get("DefaultRuntime", ""))
+    text += _format_present(info, ("Init Binary", "InitBinary"))
     for label, key in (
         ("containerd version", "ContainerdCommit"),
         ("runc version", "RuncCommit"),
         ("init version", "InitCommit"),
     ):
         if commit := (info.get(key) or {}).get("ID"):
-            text += _plain(label, commit)
+            text += _format_line(label, commit)
     return text
 
 
-def _security(info: Info) -> str:
+def _format_security(info: Info) -> str:
     options = info.get("SecurityOptions") or ()
     if not options:
         return ""
@@ -153,35 +153,37 @@ def _security(info: Info) -> str:
     return text
 
 
-def _machine(info: Info) -> str:
+def _format_machine(info: Info) -> str:
     from sampan.lib.units import binary_size
 
-    text = _optional(
+    text = _format_present(
         info,
         ("Kernel Version", "KernelVersion"),
         ("Operating System", "OperatingSystem"),
         ("OSType", "OSType"),
         ("Architecture", "Architecture"),
     )
-    text += _plain("CPUs", info.get("NCPU", 0))
-    text += _plain("Total Memory", binary_size(info.get("MemTotal", 0)))
-    text += _optional(info, ("Name", "Name"), ("ID", "ID"), ("Docker Root Dir", "DockerRootDir"))
-    text += _plain("Debug Mode", _yes(info.get("Debug")))
+    text += _format_line("CPUs", info.get("NCPU", 0))
+    text += _format_line("Total Memory", binary_size(info.get("MemTotal", 0)))
+    text += _format_present(
+        info, ("Name", "Name"), ("ID", "ID"), ("Docker Root Dir", "DockerRootDir")
+    )
+    text += _format_line("Debug Mode", _format_bool(info.get("Debug")))
     if info.get("Debug"):
-        text += _plain("File Descriptors", info.get("NFd", 0), 2)
-        text += _plain("Goroutines", info.get("NGoroutines", 0), 2)
-        text += _plain("System Time", info.get("SystemTime", ""), 2)
-        text += _plain("EventsListeners", info.get("NEventsListener", 0), 2)
-    return text + _optional(
+        text += _format_line("File Descriptors", info.get("NFd", 0), 2)
+        text += _format_line("Goroutines", info.get("NGoroutines", 0), 2)
+        text += _format_line("System Time", info.get("SystemTime", ""), 2)
+        text += _format_line("EventsListeners", info.get("NEventsListener", 0), 2)
+    return text + _format_present(
         info, ("HTTP Proxy", "HttpProxy"), ("HTTPS Proxy", "HttpsProxy"), ("No Proxy", "NoProxy")
     )
 
 
-def _registries(info: Info) -> str:
+def _format_registries(info: Info) -> str:
     text = ""
     if info.get("Labels"):
         text += " Labels:\n" + "".join(f"  {label}\n" for label in info["Labels"])
-    text += _plain("Experimental", _yes(info.get("ExperimentalBuild")))
+    text += _format_line("Experimental", _format_bool(info.get("ExperimentalBuild")))
     registry = info.get("RegistryConfig") or {}
     insecure = [
         name
@@ -193,9 +195,9 @@ def _registries(info: Info) -> str:
         text += " Insecure Registries:\n" + "".join(f"  {name}\n" for name in insecure)
     if registry.get("Mirrors"):
         text += " Registry Mirrors:\n" + "".join(f"  {name}\n" for name in registry["Mirrors"])
-    text += _plain("Live Restore Enabled", _yes(info.get("LiveRestoreEnabled")))
+    text += _format_line("Live Restore Enabled", _format_bool(info.get("LiveRestoreEnabled")))
     if info.get("ProductLicense"):
-        text += _plain("Product License", info["ProductLicense"])
+        text += _format_line("Product License", info["ProductLicense"])
     pools = info.get("DefaultAddressPools") or ()
     if pools:
         text += " Default Address Pools:\n"
@@ -203,33 +205,32 @@ def _registries(info: Info) -> str:
     return text
 
 
-def text_of(info: Info) -> str:
-    """The whole server part."""
+def format_server(info: Info) -> str:
     return (
-        _counts(info)
-        + _drivers(info)
-        + _swarm(info)
-        + _runtimes(info)
-        + _security(info)
-        + _machine(info)
-        + _registries(info)
+        _format_counts(info)
+        + _format_drivers(info)
+        + _format_swarm(info)
+        + _format_runtimes(info)
+        + _format_security(info)
+        + _format_machine(info)
+        + _format_registries(info)
     )
 
 
-def _client(context: Context) -> dict[str, Any]:
-    from sampan.cli.main import tell_version
+def _describe_client(context: Context) -> dict[str, Any]:
+    from sampan.cli.main import get_version
 
     return {
-        "Version": tell_version(),
+        "Version": get_version(),
         "Context": context.engine_name,
         "Debug": context.debug,
         "Plugins": [],
     }
 
 
-def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_info(context: Context, flags: Flags, _arguments: list[str]) -> int:
     info = context.client.get("/info")
-    client = _client(context)
+    client = _describe_client(context)
     format_text = flags.text("format")
     if format_text == "json":
         context.out(encode({**info, "ClientInfo": client}) + "\n")
@@ -239,11 +240,11 @@ def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
         return 0
     context.out(
         "Client: Sampan\n"
-        + _plain("Version", f"   {client['Version']}")
-        + _plain("Context", f"   {client['Context']}")
-        + _plain("Debug Mode", _yes(context.debug))
+        + _format_line("Version", f"   {client['Version']}")
+        + _format_line("Context", f"   {client['Context']}")
+        + _format_line("Debug Mode", _format_bool(context.debug))
         + "\nServer:\n"
-        + text_of(info)
+        + format_server(info)
         + "\n"
     )
     for warning in info.get("Warnings") or ():
@@ -252,7 +253,7 @@ def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
 
 
 INFO = Command(
-    run,
+    run_info,
     "[OPTIONS]",
     flags=(Flag("format", "f", "string", "Format output: json, or a Go template"),),
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.flags import Flag
-from sampan.cli.human import short_id
+from sampan.cli.human import shorten_id
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_plugin_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
     query = encode_filters(flags.filters())
     plugins = context.client.get("/plugins", query) or []
     columns: dict[str, Any] = {
-        "ID": ("ID", lambda item: short_id(item["Id"])),
+        "ID": ("ID", lambda item: shorten_id(item["Id"])),
         "Name": ("NAME", lambda item: item["Name"]),
         "Description": ("DESCRIPTION", lambda item: item["Config"]["Description"]),
         "Enabled": ("ENABLED", lambda item: str(item["Enabled"]).lower()),
@@ -33,7 +33,7 @@ def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
 
 
 LS = Command(
-    run,
+    run_plugin_ls,
     "[OPTIONS]",
     flags=(
         Flag("filter", "f", "filter", 'Provide filter values (e.g. "enabled=true")'),

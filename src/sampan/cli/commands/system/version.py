@@ -19,36 +19,36 @@ if TYPE_CHECKING:
 LABEL_WIDTH = 18
 
 
-def _version_key(version: str) -> tuple[int, ...]:
+def _parse_version(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split(".") if part.isdecimal())
 
 
-def _client(context: Context, server: dict[str, Any] | None) -> dict[str, Any]:
+def _describe_client(context: Context, server: dict[str, Any] | None) -> dict[str, Any]:
     import os
     import platform
 
-    from sampan.cli.main import tell_version
+    from sampan.cli.main import get_version
     from sampan.lib import provenance
 
     used = context.client.version or API_VERSION
     if server and server.get("ApiVersion"):
-        used = min(used, server["ApiVersion"], key=_version_key)
+        used = min(used, server["ApiVersion"], key=_parse_version)
     machine = os.uname().machine
     return {
-        "Version": tell_version(),
+        "Version": get_version(),
         "ApiVersion": used,
         "DefaultAPIVersion": API_VERSION,
         "PythonVersion": platform.python_version(),
         "GitCommit": provenance.commit(),
-        "BuildTime": _built(provenance.built()),
+        "BuildTime": _format_build_time(provenance.built()),
         "Os": "linux",
         "Arch": {"x86_64": "amd64", "aarch64": "arm64"}.get(machine, machine),
         "Context": context.engine_name,
     }
 
 
-def _built(moment: str) -> str:
-    """As Docker shows it: Wed Nov 22 08:27:20 2026; what isn't a time stays as it is."""
+def _format_build_time(moment: str) -> str:
+    """Format a time like "Wed Nov 22 08:27:20 2026"; other text stays as it is."""
     from datetime import UTC, datetime
 
     from sampan.lib import gotime
@@ -60,30 +60,32 @@ def _built(moment: str) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%a %b %e %H:%M:%S %Y}" if seconds else moment
 
 
-def _line(label: str, value: object, indent: int) -> str:
+def _format_line(label: str, value: object, indent: int) -> str:
     return " " * indent + f"{label}:".ljust(LABEL_WIDTH + 1 - indent + 1) + f"{value}\n"
 
 
-def _client_text(client: dict[str, Any]) -> str:
+def _format_client(client: dict[str, Any]) -> str:
     used, default = client["ApiVersion"], client["DefaultAPIVersion"]
     api = used if used == default else f"{used} (downgraded from {default})"
     return (
         "Client: Sampan\n"
-        + _line("Version", client["Version"], 1)
-        + _line("API version", api, 1)
-        + _line("Python version", client["PythonVersion"], 1)
-        + _line("Git commit", client["GitCommit"], 1)
-        + _line("Built", client["BuildTime"], 1)
-        + _line("OS/Arch", f"{client['Os']}/{client['Arch']}", 1)
-        + _line("Context", client["Context"], 1)
+        + _format_line("Version", client["Version"], 1)
+        + _format_line("API version", api, 1)
+        + _format_line("Python version", client["PythonVersion"], 1)
+        + _format_line("Git commit", client["GitCommit"], 1)
+        + _format_line("Built", client["BuildTime"], 1)
+        + _format_line("OS/Arch", f"{client['Os']}/{client['Arch']}", 1)
+        + _format_line("Context", client["Context"], 1)
     )
 
 
-def _engine_text(name: str, version: str, details: dict[str, Any]) -> str:
-    lines = [f" {name}:\n", _line("Version", version, 2)]
+def _format_component(name: str, version: str, details: dict[str, Any]) -> str:
+    lines = [f" {name}:\n", _format_line("Version", version, 2)]
     if "ApiVersion" in details:
         least = details.get("MinAPIVersion", "")
-        lines.append(_line("API version", f"{details['ApiVersion']} (minimum version {least})", 2))
+        lines.append(
+            _format_line("API version", f"{details['ApiVersion']} (minimum version {least})", 2)
+        )
     for label, key in (
         ("Go version", "GoVersion"),
         ("Python version", "PythonVersion"),
@@ -91,38 +93,38 @@ def _engine_text(name: str, version: str, details: dict[str, Any]) -> str:
         ("Built", "BuildTime"),
     ):
         if details.get(key) and not (key == "GitCommit" and "ApiVersion" not in details):
-            value = _built(details[key]) if key == "BuildTime" else details[key]
-            lines.append(_line(label, value, 2))
+            value = _format_build_time(details[key]) if key == "BuildTime" else details[key]
+            lines.append(_format_line(label, value, 2))
     if "Os" in details:
-        lines.append(_line("OS/Arch", f"{details['Os']}/{details.get('Arch', '')}", 2))
+        lines.append(_format_line("OS/Arch", f"{details['Os']}/{details.get('Arch', '')}", 2))
     if "Experimental" in details:
-        lines.append(_line("Experimental", details["Experimental"], 2))
+        lines.append(_format_line("Experimental", details["Experimental"], 2))
     if "ApiVersion" not in details and details.get("GitCommit"):
-        lines.append(_line("GitCommit", details["GitCommit"], 2))
+        lines.append(_format_line("GitCommit", details["GitCommit"], 2))
     return "".join(lines)
 
 
-def _server_text(server: dict[str, Any]) -> str:
+def _format_server(server: dict[str, Any]) -> str:
     title = (server.get("Platform") or {}).get("Name") or ""
     text = f"\nServer: {title}".rstrip() + ("\n" if title else ":\n").replace("::", ":")
     components = server.get("Components") or [
         {"Name": "Engine", "Version": server.get("Version", ""), "Details": server}
     ]
     for component in components:
-        text += _engine_text(
+        text += _format_component(
             component["Name"], component.get("Version", ""), component.get("Details") or {}
         )
     return text
 
 
-def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_version(context: Context, flags: Flags, _arguments: list[str]) -> int:
     server: dict[str, Any] | None = None
     failure = ""
     try:
         server = context.client.get("/version")
     except SampanError as error:
         failure = error.message
-    client = _client(context, server)
+    client = _describe_client(context, server)
     format_text = flags.text("format")
     both = {"Client": client, "Server": server}
     if format_text == "json":
@@ -130,14 +132,14 @@ def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
     elif format_text:
         context.out(render_document(both, format_text, name="version") + "\n")
     else:
-        context.out(_client_text(client) + (_server_text(server) if server else ""))
+        context.out(_format_client(client) + (_format_server(server) if server else ""))
     if failure:
         raise Exit(1, failure)
     return 0
 
 
 VERSION = Command(
-    run,
+    run_version,
     "[OPTIONS]",
     flags=(Flag("format", "f", "string", "Format output: json, or a Go template"),),
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from sampan.cli.command import Command
 from sampan.cli.flags import Flag
-from sampan.cli.human import label_heading, label_of, label_text
+from sampan.cli.human import format_labels, make_label_getter, make_label_heading
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 
@@ -18,28 +18,28 @@ if TYPE_CHECKING:
 TYPE_NAME = "*formatter.volumeContext"
 
 
-def _links(item: dict[str, Any]) -> str:
+def _format_links(item: dict[str, Any]) -> str:
     usage = item.get("UsageData")
     return str(usage["RefCount"]) if usage else "N/A"
 
 
-def _size(item: dict[str, Any]) -> str:
+def _format_size(item: dict[str, Any]) -> str:
     from sampan.lib.units import human_size
 
     usage = item.get("UsageData")
     return human_size(usage["Size"]) if usage else "N/A"
 
 
-def listing(fields: tuple[str, ...] = ("Driver", "Name")) -> Listing:
+def make_listing(fields: tuple[str, ...] = ("Driver", "Name")) -> Listing:
     columns: dict[str, Any] = {
         "Name": ("VOLUME NAME", lambda item: item["Name"]),
         "Driver": ("DRIVER", lambda item: item["Driver"]),
         "Scope": ("SCOPE", lambda item: item.get("Scope", "")),
         "Mountpoint": ("MOUNTPOINT", lambda item: item.get("Mountpoint", "")),
-        "Labels": ("LABELS", lambda item: label_text(item.get("Labels"))),
-        "Label": (label_heading, lambda item: label_of(item.get("Labels"))),
-        "Links": ("LINKS", _links),
-        "Size": ("SIZE", _size),
+        "Labels": ("LABELS", lambda item: format_labels(item.get("Labels"))),
+        "Label": (make_label_heading, lambda item: make_label_getter(item.get("Labels"))),
+        "Links": ("LINKS", _format_links),
+        "Size": ("SIZE", _format_size),
         "Availability": ("AVAILABILITY", lambda _item: "N/A"),
         "Group": ("GROUP", lambda _item: "N/A"),
         "Status": ("STATUS", lambda _item: "N/A"),
@@ -47,7 +47,7 @@ def listing(fields: tuple[str, ...] = ("Driver", "Name")) -> Listing:
     return Listing(TYPE_NAME, columns, fields)
 
 
-def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
+def run_volume_ls(context: Context, flags: Flags, _arguments: list[str]) -> int:
     query = encode_filters(flags.filters())
     volumes = context.client.get("/volumes", query).get("Volumes") or []
     volumes.sort(key=lambda volume: volume["Name"])
@@ -56,12 +56,12 @@ def run(context: Context, flags: Flags, _arguments: list[str]) -> int:
         for volume in volumes:
             context.out(volume["Name"] + "\n")
         return 0
-    context.out(listing().text(volumes, format_text or context.config.text("volumesFormat")))
+    context.out(make_listing().text(volumes, format_text or context.config.text("volumesFormat")))
     return 0
 
 
 LS = Command(
-    run,
+    run_volume_ls,
     "[OPTIONS]",
     flags=(
         Flag("filter", "f", "filter", 'Provide filter values (e.g. "dangling=true")'),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from sampan.cli.command import Command
 from sampan.cli.each import for_each
 from sampan.cli.flags import Flag
-from sampan.cli.runflags.checks import label
+from sampan.cli.runflags.checks import parse_label
 from sampan.client.exchange import quote
 
 TYPE_CHECKING = False
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from sampan.cli.flags import Flags
 
 
-def create(context: Context, flags: Flags, names: list[str]) -> int:
+def run_volume_create(context: Context, flags: Flags, names: list[str]) -> int:
     body: dict[str, object] = {
         "Driver": flags.text("driver"),
         "DriverOpts": flags.mapping("opt"),
@@ -26,14 +26,14 @@ def create(context: Context, flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def remove(context: Context, flags: Flags, names: list[str]) -> int:
+def run_volume_rm(context: Context, flags: Flags, names: list[str]) -> int:
     query = [("force", "1")] if flags.on("force") else []
     return for_each(
         context, names, lambda name: context.client.delete(f"/volumes/{quote(name)}", query)
     )
 
 
-def send(context: Context, _flags: Flags, names: list[str]) -> int:
+def run_volume_send(context: Context, _flags: Flags, names: list[str]) -> int:
     volume, node = names
     sent = context.client.post(f"/volumes/{quote(volume)}/send", [("node", node)])
     context.out(f"{volume} copied to {sent['Node']}\n")
@@ -41,20 +41,20 @@ def send(context: Context, _flags: Flags, names: list[str]) -> int:
 
 
 CREATE = Command(
-    create,
+    run_volume_create,
     "[OPTIONS] [VOLUME]",
     flags=(
         Flag("driver", "d", "string", "Specify volume driver name", default="local"),
-        Flag("label", "", "list", "Set metadata for a volume", check=label),
+        Flag("label", "", "list", "Set metadata for a volume", check=parse_label),
         Flag("opt", "o", "map", "Set driver specific options"),
     ),
     most=1,
 )
 RM = Command(
-    remove,
+    run_volume_rm,
     "[OPTIONS] VOLUME [VOLUME...]",
     flags=(Flag("force", "f", "bool", "Force the removal of one or more volumes"),),
     least=1,
     most=None,
 )
-SEND = Command(send, "VOLUME NODE", least=2, most=2)
+SEND = Command(run_volume_send, "VOLUME NODE", least=2, most=2)

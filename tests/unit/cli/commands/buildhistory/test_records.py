@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.buildhistory.records import read_filter, show_duration
+from sampan.cli.commands.buildhistory.records import format_duration, read_filter
 from sampan.lib.gotime import NANOS, now_ns
 from sampan.wire.buildkit.common import Code, Status, timestamp
 from sampan.wire.buildkit.history import HistoryRecord
@@ -56,4 +56,4 @@ def test_filters_that_mean_nothing_are_refused(text):
 
 
 def test_durations_are_short():
-    assert [show_duration(one * NANOS) for one in (1, 61, 600)] == ["1.0s", "1m  1s", "10m  0s"]
+    assert [format_duration(one * NANOS) for one in (1, 61, 600)] == ["1.0s", "1m  1s", "10m  0s"]

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from sampan.cli.commands.imagetools.index import Source, combine, read_annotation
+from sampan.cli.commands.imagetools.index import IndexSource, combine, read_annotation
 from sampan.errors import NotFound, SampanError
 from sampan.oci.digest import sha256_of
 from sampan.oci.mediatypes import DOCKER_INDEX, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST
@@ -13,7 +13,7 @@ from sampan.oci.mediatypes import DOCKER_INDEX, DOCKER_MANIFEST, OCI_INDEX, OCI_
 def image(architecture, kind=OCI_MANIFEST):
     data = json.dumps({"config": architecture}).encode()
     platform = {"os": "linux", "architecture": architecture}
-    return Source(
+    return IndexSource(
         {"mediaType": kind, "digest": sha256_of(data), "size": len(data), "platform": platform},
         data,
     )
@@ -36,7 +36,7 @@ def index(*sources, told=""):
             }
         )
     data = json.dumps({"manifests": entries}).encode()
-    return Source({"mediaType": OCI_INDEX, "digest": sha256_of(data), "size": len(data)}, data)
+    return IndexSource({"mediaType": OCI_INDEX, "digest": sha256_of(data), "size": len(data)}, data)
 
 
 AMD, ARM = image("amd64"), image("arm64")

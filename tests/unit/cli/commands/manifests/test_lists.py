@@ -2,11 +2,11 @@ import json
 
 import msgspec
 
-from sampan.cli.commands.manifests.lists import Listed, document
+from sampan.cli.commands.manifests.lists import Listed, encode_list
 
 
 def test_a_registrys_list_is_shown_whole_whatever_its_digests_are_made_by():
     entry = {"mediaType": "a", "size": 5, "digest": f"sha512:{'a' * 128}", "platform": None}
     listed = msgspec.json.decode(json.dumps({"manifests": [entry]}), type=Listed)
-    shown = json.loads(document(listed.manifests)[1])["manifests"]
+    shown = json.loads(encode_list(listed.manifests)[1])["manifests"]
     assert [one["digest"] for one in shown] == [entry["digest"]]

@@ -6,10 +6,10 @@ from sampan.cli.commands.compose.builds.runner import (
     REMOTE,
     SERVICE_CONTEXT,
     USUAL,
-    build_labels,
-    in_build_order,
+    make_image_labels,
+    order_builds,
 )
-from sampan.compose.apply.translate import image_name
+from sampan.compose.apply.translate import name_image
 from sampan.compose.model.encode import to_json
 
 TYPE_CHECKING = False
@@ -17,22 +17,22 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from typing import Any
 
-    from sampan.compose.model.attributes import Build
-    from sampan.compose.model.model import Project, Service
+    from sampan.compose.model.attributes import BuildSection
+    from sampan.compose.model.model import ComposeService, Project
 
 
-def bake_file(
+def format_bake_file(
     project: Project,
-    services: Sequence[Service],
+    services: Sequence[ComposeService],
     more: Mapping[str, Any],
 ) -> str:
-    """`more` are keys for every target: what the command line asks for."""
-    built = in_build_order(project, services)
+    """Return the services' builds as a JSON bake file; `more` is set in every target."""
+    built = order_builds(project, services)
     asked = [service.name for service in services]
     targets = {}
     for service in sorted(built, key=lambda each: each.name):
         assert service.build is not None
-        target = _target(project, service, service.build)
+        target = _make_target(project, service, service.build)
         arguments = {**target["args"], **more.get("args", {})}
         target |= {**more, "args": arguments}
         targets[service.name] = {key: value for key, value in target.items() if value}
@@ -40,8 +40,8 @@ def bake_file(
     return to_json(file) + "\n"
 
 
-def _target(project: Project, service: Service, build: Build) -> dict[str, Any]:
-    """In the order in which Docker Compose writes it; without what is empty."""
+def _make_target(project: Project, service: ComposeService, build: BuildSection) -> dict[str, Any]:
+    """Return a service's bake target, with its keys in Docker Compose's order."""
     arguments = {
         name: project.environment.get(name) if value is None else value
         for name, value in build.args.items()
@@ -49,27 +49,27 @@ def _target(project: Project, service: Service, build: Build) -> dict[str, Any]:
     inline = build.dockerfile_inline
     return {
         "context": build.context,
-        "contexts": _contexts(project, build),
+        "contexts": _list_contexts(project, build),
         "dockerfile": "" if inline else _place_dockerfile(build),
         "dockerfile-inline": inline,
         "args": {name: value for name, value in sorted(arguments.items()) if value is not None},
-        "labels": dict(sorted(build_labels(project, service, build).items())),
-        "tags": [*build.tags, image_name(project, service)],
+        "labels": dict(sorted(make_image_labels(project, service, build).items())),
+        "tags": [*build.tags, name_image(project, service)],
         "cache-from": list(build.cache_from),
         "cache-to": list(build.cache_to),
         "target": build.target,
-        "secret": _secrets(project, build),
+        "secret": _list_secrets(project, build),
         "ssh": [f"{agent.id}={agent.path}" for agent in build.ssh],
         "platforms": list(build.platforms),
         "pull": build.pull,
         "no-cache": build.no_cache,
-        "attest": _attest(build),
+        "attest": _list_attestations(build),
         "network": build.network,
         "output": ["type=docker"],
     }
 
 
-def _attest(build: Build) -> list[str]:
+def _list_attestations(build: BuildSection) -> list[str]:
     wanted = {"provenance": build.provenance, "sbom": build.sbom}
     return [
         f"type={kind}" if text == "true" else f"type={kind},{text}"
@@ -78,15 +78,15 @@ def _attest(build: Build) -> list[str]:
     ]
 
 
-def _place_dockerfile(build: Build) -> str:
-    """In its context; by its own name where that is elsewhere."""
+def _place_dockerfile(build: BuildSection) -> str:
+    """Return the Dockerfile's path: below the context, unless absolute or the context is remote."""
     name = build.dockerfile or USUAL
     if name.startswith("/") or build.context.startswith(REMOTE):
         return name
     return f"{build.context}/{name}"
 
 
-def _contexts(project: Project, build: Build) -> dict[str, str]:
+def _list_contexts(project: Project, build: BuildSection) -> dict[str, str]:
     found = {}
     for name, source in sorted(build.additional_contexts.items()):
         other = source.removeprefix(SERVICE_CONTEXT)
@@ -95,7 +95,7 @@ def _contexts(project: Project, build: Build) -> dict[str, str]:
     return found
 
 
-def _secrets(project: Project, build: Build) -> list[str]:
+def _list_secrets(project: Project, build: BuildSection) -> list[str]:
     words = []
     for reference in build.secrets:
         secret = project.secrets[reference.source]

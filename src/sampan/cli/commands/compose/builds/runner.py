@@ -1,7 +1,7 @@
 """Builds of services' images: each is one `build` command line, carried out by that command.
 
-So everything that the builder can do (secrets, agents, named contexts, caches) is there with the
-same words. The image gets Docker Compose's labels; services named as contexts are built first.
+So secrets, agents, named contexts and caches work as they do there. The image gets Docker Compose's
+labels. Services that others name as contexts are built first.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from copy import copy
 
 from sampan.cli.command import Exit
 from sampan.cli.flags import parse
-from sampan.compose.apply.progress import Reporter
-from sampan.compose.apply.translate import image_name
+from sampan.compose.apply.progress import StepReporter
+from sampan.compose.apply.translate import name_image
 from sampan.compose.model.labels import COMPOSE_VERSION, PROJECT, SERVICE, VERSION
 from sampan.errors import InvalidArgument
 
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.commands.compose.display import Display
-    from sampan.compose.model.attributes import Build
-    from sampan.compose.model.model import Project, Service
+    from sampan.compose.model.attributes import BuildSection
+    from sampan.compose.model.model import ComposeService, Project
 
 SERVICE_CONTEXT = "service:"
 LOGS = {"plain": "plain", "tty": "tty", "json": "rawjson", "quiet": "quiet", "none": "quiet"}
@@ -41,11 +41,11 @@ class MissingBuild(InvalidArgument):
         super().__init__(f'service "{service}" has no build section')
 
 
-def in_build_order(project: Project, services: Sequence[Service]) -> list[Service]:
-    """Services whose images others build on come first."""
-    done: list[Service] = []
+def order_builds(project: Project, services: Sequence[ComposeService]) -> list[ComposeService]:
+    """Return the services to build, each after those that it uses as a context."""
+    done: list[ComposeService] = []
 
-    def visit(service: Service) -> None:
+    def visit(service: ComposeService) -> None:
         if service in done or service.build is None:
             return
         for source in service.build.additional_contexts.values():
@@ -62,29 +62,29 @@ def in_build_order(project: Project, services: Sequence[Service]) -> list[Servic
 def build_services(
     context: ComposeContext,
     project: Project,
-    services: Sequence[Service],
+    services: Sequence[ComposeService],
     display: Display,
     more: Sequence[str] = (),
     *,
     to_run: bool = True,
 ) -> None:
-    """Builds one after another; `more` are words for every build. Raises what `build` raises.
+    """Build the services' images in turn, logging to standard output. Raises what `build` does.
 
-    The log is on standard output. `to_run`: the images are for containers here, one platform does.
+    `more` are flags for every build. With `to_run`, only the platform for containers here is built.
     """
     from sampan.cli.commands.images.build import BUILD
 
-    for service in in_build_order(project, services):
-        image = image_name(project, service)
-        reporter = Reporter(display, image)
+    for service in order_builds(project, services):
+        image = name_image(project, service)
+        reporter = StepReporter(display, image)
         reporter.working("Building")
-        with display.suspended(), _dockerfile(service) as inline:
-            words = build_words(project, service, inline)
-            if platform := choose_platform(project, service, _build(service), to_run=to_run):
+        with display.suspended(), _write_inline_dockerfile(service) as inline:
+            words = list_build_flags(project, service, inline)
+            if platform := choose_platform(project, service, _get_build(service), to_run=to_run):
                 words += ["--platform", platform]
-            flags, rest = parse(BUILD.flags, [*words, *more, _context(service)])
+            flags, rest = parse(BUILD.flags, [*words, *more, _get_context(service)])
             cli = copy(context.cli)
-            cli.environment = build_environment(context.environment, project, _build(service))
+            cli.environment = build_environment(context.environment, project, _get_build(service))
             if kind := LOGS.get(context.progress):
                 cli.environment["BUILDKIT_PROGRESS"] = kind
             try:
@@ -96,9 +96,12 @@ def build_services(
         reporter.done("Built")
 
 
-def build_environment(shell: Mapping[str, str], project: Project, build: Build) -> dict[str, str]:
-    """What secrets and arguments of a build see: the project's variables, but the shell's client.
+def build_environment(
+    shell: Mapping[str, str], project: Project, build: BuildSection
+) -> dict[str, str]:
+    """Return the variables that a build's secrets and arguments see.
 
+    They are the project's, without `DOCKER_` and `BUILDKIT_` settings that the shell doesn't have.
     A secret of an included file has the value that it has there.
     """
     found = {
@@ -113,20 +116,20 @@ def build_environment(shell: Mapping[str, str], project: Project, build: Build) 
     return found
 
 
-def _build(service: Service) -> Build:
+def _get_build(service: ComposeService) -> BuildSection:
     if service.build is None:
         raise MissingBuild(service.name)
     return service.build
 
 
-def _context(service: Service) -> str:
-    return _build(service).context
+def _get_context(service: ComposeService) -> str:
+    return _get_build(service).context
 
 
 @contextmanager
-def _dockerfile(service: Service) -> Iterator[str]:
-    """The path of a file with the inline Dockerfile; "" when there is none."""
-    text = _build(service).dockerfile_inline
+def _write_inline_dockerfile(service: ComposeService) -> Iterator[str]:
+    """Yield the path of a temporary file with the inline Dockerfile, or "" if there is none."""
+    text = _get_build(service).dockerfile_inline
     if not text:
         yield ""
         return
@@ -139,10 +142,16 @@ def _dockerfile(service: Service) -> Iterator[str]:
         os.unlink(path)
 
 
-def build_words(project: Project, service: Service, inline: str) -> list[str]:
-    """The flags of the service's `build` command."""
-    build = _build(service)
-    words = [*_names(project, service, build), *_file(build, inline), *_lists(build)]
+def list_build_flags(project: Project, service: ComposeService, inline: str) -> list[str]:
+    """Return the flags of the service's `build` command; `inline` is an inline Dockerfile's
+    path.
+    """
+    build = _get_build(service)
+    words = [
+        *_list_name_flags(project, service, build),
+        *_list_file_flags(build, inline),
+        *_list_repeated_flags(build),
+    ]
     for key, value in (
         ("target", build.target),
         ("network", build.network),
@@ -157,13 +166,18 @@ def build_words(project: Project, service: Service, inline: str) -> list[str]:
     words += ["--pull"] if build.pull else []
     granted = dict.fromkeys([*build.entitlements, *([INSECURE] if build.privileged else [])])
     words += [word for allowed in granted for word in ("--allow", allowed)]
-    words += _secrets(project, build)
-    return words + _arguments(project, build)
+    words += _list_secret_flags(project, build)
+    return words + _list_argument_flags(project, build)
 
 
-def choose_platform(project: Project, service: Service, build: Build, *, to_run: bool) -> str:
-    """The service's, else the user's; empty for this machine's own. An image that isn't to run at
-    once is built for all of its platforms, with commas between them. Raises Exit."""
+def choose_platform(
+    project: Project, service: ComposeService, build: BuildSection, *, to_run: bool
+) -> str:
+    """Return the value of `--platform`, or "" for this machine's own. Raises Exit.
+
+    It is the service's platform, else the user's default. Unless `to_run`, it lists all of the
+    build's platforms.
+    """
     wanted, known = service.platform, build.platforms
     if not wanted:
         wanted = project.environment.get(PLATFORM, "")
@@ -178,7 +192,9 @@ def choose_platform(project: Project, service: Service, build: Build, *, to_run:
     return ",".join(known) if len(known) == 1 or not to_run else ""
 
 
-def build_labels(project: Project, service: Service, build: Build) -> dict[str, str]:
+def make_image_labels(
+    project: Project, service: ComposeService, build: BuildSection
+) -> dict[str, str]:
     return {
         **build.labels,
         PROJECT: project.name,
@@ -187,21 +203,21 @@ def build_labels(project: Project, service: Service, build: Build) -> dict[str, 
     }
 
 
-def _names(project: Project, service: Service, build: Build) -> list[str]:
+def _list_name_flags(project: Project, service: ComposeService, build: BuildSection) -> list[str]:
     words = []
-    for tag in (image_name(project, service), *build.tags):
+    for tag in (name_image(project, service), *build.tags):
         words += ["--tag", tag]
-    for key, value in build_labels(project, service, build).items():
+    for key, value in make_image_labels(project, service, build).items():
         words += ["--label", f"{key}={value}"]
     for name, source in build.additional_contexts.items():
         other = project.all_services().get(source.removeprefix(SERVICE_CONTEXT))
         if source.startswith(SERVICE_CONTEXT) and other is not None:
-            source = f"docker-image://{image_name(project, other)}"
+            source = f"docker-image://{name_image(project, other)}"
         words += ["--build-context", f"{name}={source}"]
     return words
 
 
-def _file(build: Build, inline: str) -> list[str]:
+def _list_file_flags(build: BuildSection, inline: str) -> list[str]:
     if inline:
         return ["--file", inline]
     if build.dockerfile in {"", USUAL}:  # `build` itself knows `dockerfile`, too
@@ -211,7 +227,7 @@ def _file(build: Build, inline: str) -> list[str]:
     return ["--file", os.path.normpath(os.path.join(build.context, build.dockerfile))]
 
 
-def _lists(build: Build) -> list[str]:
+def _list_repeated_flags(build: BuildSection) -> list[str]:
     words = []
     for key, values in (
         ("cache-from", build.cache_from),
@@ -231,7 +247,7 @@ def _lists(build: Build) -> list[str]:
     return words
 
 
-def _secrets(project: Project, build: Build) -> list[str]:
+def _list_secret_flags(project: Project, build: BuildSection) -> list[str]:
     words = []
     for reference in build.secrets:
         secret = project.secrets[reference.source]
@@ -241,7 +257,7 @@ def _secrets(project: Project, build: Build) -> list[str]:
     return words
 
 
-def _arguments(project: Project, build: Build) -> list[str]:
+def _list_argument_flags(project: Project, build: BuildSection) -> list[str]:
     words = []
     for name, value in build.args.items():
         given = project.environment.get(name) if value is None else value

@@ -6,20 +6,20 @@ from sampan.cli.command import Exit
 from sampan.cli.commands.compose.builds.runner import build_services
 from sampan.cli.commands.compose.verb import Verb
 from sampan.cli.flags import Flag
-from sampan.compose.apply.translate import image_name
+from sampan.compose.apply.translate import name_image
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.cli.commands.compose.context import ComposeContext
     from sampan.cli.flags import Flags
-    from sampan.compose.model.model import Project, Service
+    from sampan.compose.model.model import ComposeService, Project
 
 BUILDER = "default"
 PROGRESS = Flag("progress", "", "string")
 PASSED = ("check", "no-cache", "pull", "push", "quiet")
 
 
-def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
+def run_compose_build(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     if flags.given("progress"):
         context.flags.store(PROGRESS, flags.text("progress"))
     project = context.project(names, needed=flags.on("with-dependencies"), complete=False)
@@ -29,12 +29,12 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
         return 0
     if flags.text("builder") not in {"", BUILDER}:
         raise Exit(1, f'no builder "{flags.text("builder")}" found')
-    arguments = _arguments(project, flags)
+    arguments = _read_build_args(project, flags)
     if flags.on("print"):
-        return _print(context, flags, project, services, arguments)
+        return _print_bake_file(context, flags, project, services, arguments)
     if context.dry_run:
         for service in services:
-            context.say(f"build    image     {image_name(project, service)}: it is asked for")
+            context.say(f"build    image     {name_image(project, service)}: it is asked for")
         return 2
     more = [f"--{name}" for name in PASSED if flags.on(name)]
     for name, value in arguments.items():
@@ -51,8 +51,8 @@ def run(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     return 0
 
 
-def _arguments(project: Project, flags: Flags) -> dict[str, str]:
-    """Those of the command line; without a value they take the project's."""
+def _read_build_args(project: Project, flags: Flags) -> dict[str, str]:
+    """Return the `--build-arg` values; a bare name takes the project's variable."""
     found = {}
     for item in flags.items("build-arg"):
         name, equals, value = item.partition("=")
@@ -62,24 +62,24 @@ def _arguments(project: Project, flags: Flags) -> dict[str, str]:
     return found
 
 
-def _print(
+def _print_bake_file(
     context: ComposeContext,
     flags: Flags,
     project: Project,
-    services: list[Service],
+    services: list[ComposeService],
     arguments: dict[str, str],
 ) -> int:
-    from sampan.cli.commands.compose.builds.bakefile import bake_file
+    from sampan.cli.commands.compose.builds.bakefile import format_bake_file
 
     more: dict[str, object] = {"args": arguments}
     more |= {name: True for name in ("pull", "no-cache") if flags.on(name)}
     more |= {"ssh": [flags.text("ssh")]} if flags.text("ssh") else {}
-    context.cli.out(bake_file(project, services, more))
+    context.cli.out(format_bake_file(project, services, more))
     return 0
 
 
 BUILD = Verb(
-    run,
+    run_compose_build,
     "[OPTIONS] [SERVICE...]",
     flags=(
         Flag("build-arg", "", "stringArray", "Set build-time variables for services"),

@@ -7,12 +7,12 @@ import pytest
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.builds.runner import (
     build_environment,
-    build_words,
     choose_platform,
+    list_build_flags,
 )
-from sampan.cli.commands.compose.transfer import image_tag
-from sampan.compose.model.attributes import Build, FileReference
-from sampan.compose.model.model import FileObject, Project, Service
+from sampan.cli.commands.compose.transfer import get_image_tag
+from sampan.compose.model.attributes import BuildSection, FileReference
+from sampan.compose.model.model import ComposeService, FileObject, Project
 from sampan.lib.records import replace
 
 PROJECT = Project(
@@ -27,12 +27,12 @@ PROJECT = Project(
 
 
 def service_of(**more):
-    return Service(name="web", build=Build(context="/p", **more))
+    return ComposeService(name="web", build=BuildSection(context="/p", **more))
 
 
 def test_what_is_attested_reaches_the_build():
     service = service_of(provenance="mode=max", sbom="true")
-    words = build_words(PROJECT, service, "")
+    words = list_build_flags(PROJECT, service, "")
     assert words[words.index("--provenance") :][:4] == [
         "--provenance",
         "mode=max",
@@ -44,7 +44,7 @@ def test_what_is_attested_reaches_the_build():
 def test_variables_of_the_project_reach_arguments_and_secrets():
     secrets = (FileReference(source="own"), FileReference(source="included"))
     service = service_of(args={"TOKEN": None, "UNSET": None}, secrets=secrets)
-    words = build_words(PROJECT, service, "")
+    words = list_build_flags(PROJECT, service, "")
     assert "TOKEN=from .env" in words
     assert "id=own,env=TOKEN" in words
     assert not any("UNSET" in word for word in words)
@@ -78,18 +78,18 @@ def test_platforms_are_built_or_refused(platforms, default, run, build):
 
 def test_entitlements_are_asked_for():
     assert "--allow network.host" in " ".join(
-        build_words(PROJECT, service_of(entitlements=("network.host",)), "")
+        list_build_flags(PROJECT, service_of(entitlements=("network.host",)), "")
     )
     both = service_of(entitlements=("security.insecure",), privileged=True)
-    assert " ".join(build_words(PROJECT, both, "")).count("--allow security.insecure") == 1
+    assert " ".join(list_build_flags(PROJECT, both, "")).count("--allow security.insecure") == 1
 
 
 def test_tags():
     names = ("a", "reg:5000/a", "a:1", "reg:5000/a:latest", "a@sha256:0")
-    assert [image_tag(name) for name in names] == ["latest", "latest", "1", "latest", ""]
+    assert [get_image_tag(name) for name in names] == ["latest", "latest", "1", "latest", ""]
 
 
 def test_the_usual_dockerfile_is_left_to_the_builder_to_find():
-    assert "--file" not in build_words(PROJECT, service_of(dockerfile="Dockerfile"), "")
-    words = build_words(PROJECT, service_of(dockerfile="docker/Other"), "")
+    assert "--file" not in list_build_flags(PROJECT, service_of(dockerfile="Dockerfile"), "")
+    words = list_build_flags(PROJECT, service_of(dockerfile="docker/Other"), "")
     assert words[words.index("--file") + 1] == "/p/docker/Other"
