@@ -122,7 +122,7 @@ def containers(project: ComposeProject) -> list[dict[str, object]]:
     return [json.loads(line) for line in found.splitlines()]
 
 
-def test_the_next_up_ends_what_was_begun(broken: ComposeProject, program):
+def test_the_next_up_ends_what_was_begun(broken, program):
     """Begun by either program, ended by ours: one container, running, with its anonymous volume."""
     broken.run("up", "-d", "-t", "0")
     (left,) = containers(broken)
@@ -134,7 +134,7 @@ def test_the_next_up_ends_what_was_begun(broken: ComposeProject, program):
 
 
 @pytest.mark.parametrize("program", ["docker compose"], indirect=True)
-def test_down_takes_all_that_is_left(broken: ComposeProject, program):
+def test_down_takes_all_that_is_left(broken, program):
     broken.run("down", "-t", "0")
     assert containers(broken) == []
     assert broken.engine.docker("network", "ls", "-q", "-f", f"name={NAME}").stdout == ""

@@ -1,7 +1,5 @@
 """`up` that stays is about the services named, not about what they depend on."""
 
-from .conftest import ComposeProject
-
 SUITE = """
 services:
   db: {image: busybox, command: sleep 300, stop_grace_period: 0s}
@@ -16,7 +14,7 @@ services:
 """
 
 
-def test_an_ended_dependency_neither_aborts_nor_decides_the_status(project: ComposeProject):
+def test_an_ended_dependency_neither_aborts_nor_decides_the_status(project):
     project.write(SUITE)
     done = project.run("up", "--abort-on-container-exit", "tests", status=7)
     assert "tests-1 exited with code 7" in done.stdout
@@ -26,7 +24,7 @@ def test_an_ended_dependency_neither_aborts_nor_decides_the_status(project: Comp
     project.run("up", *words, status=7)
 
 
-def test_up_ends_with_the_services_that_it_shows(project: ComposeProject):
+def test_up_ends_with_the_services_that_it_shows(project):
     project.write(SUITE)
     project.run("up", "tests")
     project.run("up", "--no-attach", "db")  # helper isn't attached to by its own wish
@@ -34,7 +32,7 @@ def test_up_ends_with_the_services_that_it_shows(project: ComposeProject):
     assert running == ["db", "helper"]
 
 
-def test_streams_are_kept_apart_and_hooks_are_heard(project: ComposeProject):
+def test_streams_are_kept_apart_and_hooks_are_heard(project):
     project.write(
         """
 services:
@@ -53,7 +51,7 @@ services:
     assert "Can't retrieve logs" in project.run("logs").stderr
 
 
-def test_old_spellings_of_flags(project: ComposeProject):
+def test_old_spellings_of_flags(project):
     project.write("services: {a: {build: {dockerfile_inline: 'FROM busybox'}, command: 'true'}}")
     project.run("build", "--progress", "plain", "--provenance=false", "--sbom=false")
     done = project.run("run", "--rm", "--no-TTY", "--volumes", "/x", "--labels", "a=b", "a", "ls")

@@ -34,7 +34,7 @@ def clean(project: ComposeProject, engine: Engine) -> Iterator[None]:
     engine.import_busybox()
 
 
-def test_push_and_pull(project: ComposeProject, engine: Engine, registry: str) -> None:
+def test_push_and_pull(project, engine, registry):
     image = f"{registry}/team/app:1"
     project.write(
         f"services: {{app: {{image: '{image}', command: cat /word, "
@@ -49,9 +49,7 @@ def test_push_and_pull(project: ComposeProject, engine: Engine, registry: str) -
     assert "app-1  | pulled" in project.run("up", "--no-build").stdout
 
 
-def test_up_pulls_what_is_missing_and_says_what_it_can_not(
-    project: ComposeProject, engine: Engine, registry: str
-) -> None:
+def test_up_pulls_what_is_missing_and_says_what_it_can_not(project, engine, registry):
     image = f"{registry}/team/base:1"
     engine.docker("tag", "busybox", image)
     engine.docker("push", "-q", image)
@@ -62,7 +60,7 @@ def test_up_pulls_what_is_missing_and_says_what_it_can_not(
     assert "manifest unknown" in project.run("up", "-d", status=1).stderr
 
 
-def test_builds_take_secrets_contexts_and_caches(project: ComposeProject, engine: Engine) -> None:
+def test_builds_take_secrets_contexts_and_caches(project, engine):
     project.write("s3cret", "token.txt")
     project.write("from elsewhere", "more/file")
     project.write(
@@ -101,7 +99,7 @@ secrets:
     assert "token" in project.run("build", "--no-cache", "app", status=1, **more).stderr
 
 
-def test_builds_reach_the_users_agent(project: ComposeProject) -> None:
+def test_builds_reach_the_users_agent(project):
     words = subprocess.run(
         ["ssh-agent", "-s"], capture_output=True, text=True, check=True
     ).stdout.split(";")
@@ -118,13 +116,13 @@ def test_builds_reach_the_users_agent(project: ComposeProject) -> None:
     assert project.run("run", "--rm", "-T", "app").stdout == "there\n"
 
 
-def test_there_is_one_builder(project: ComposeProject) -> None:
+def test_there_is_one_builder(project):
     project.write('services: {app: {build: {dockerfile_inline: "FROM busybox"}}}')
     assert 'no builder "other" found' in project.run("build", "--builder", "other", status=1).stderr
     project.run("build", "--builder", "default")
 
 
-def test_the_bake_file_is_docker_composes(project: ComposeProject) -> None:
+def test_the_bake_file_is_docker_composes(project):
     project.write("x", "s.txt")
     project.write(
         """

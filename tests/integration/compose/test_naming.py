@@ -1,7 +1,5 @@
 """Which project a command is about: by option, variable, or the folder's own name."""
 
-from .conftest import ComposeProject
-
 ONE = """
 services:
   db: {image: busybox, command: sleep 300, stop_grace_period: 0s}
@@ -13,7 +11,7 @@ services:
 """
 
 
-def test_a_named_project_is_found_by_its_labels_whatever_the_folder_has(project: ComposeProject):
+def test_a_named_project_is_found_by_its_labels_whatever_the_folder_has(project):
     project.write(ONE)
     project.run("up", "-d")
     for other in ("services: {other: {image: busybox}}", "services: ["):
@@ -27,7 +25,7 @@ def test_a_named_project_is_found_by_its_labels_whatever_the_folder_has(project:
     assert project.run("ps", "-aq").stdout == ""
 
 
-def test_a_missing_env_file_stops_only_what_needs_it(project: ComposeProject):
+def test_a_missing_env_file_stops_only_what_needs_it(project):
     project.write(ONE.replace("  web:\n", "  web:\n    env_file: web.env\n"))
     project.run("up", "-d", "db")
     for words in (["ps"], ["logs"], ["restart"], ["stop", "db"], ["start"], ["run", "--rm", "db"]):
@@ -37,7 +35,7 @@ def test_a_missing_env_file_stops_only_what_needs_it(project: ComposeProject):
     assert project.run("ps", "-aq").stdout == ""
 
 
-def test_a_renamed_service_keeps_its_container_name(project: ComposeProject):
+def test_a_renamed_service_keeps_its_container_name(project):
     text = ONE.replace("db: {", "db: {container_name: proj-box, ", 1)
     project.write(text)
     project.run("up", "-d", "db")
@@ -48,7 +46,7 @@ def test_a_renamed_service_keeps_its_container_name(project: ComposeProject):
     assert "already in use by service" in project.run("up", "-d", status=1).stderr
 
 
-def test_a_changed_network_leaves_containers_what_they_have(project: ComposeProject):
+def test_a_changed_network_leaves_containers_what_they_have(project):
     text = ONE + "networks: {default: {labels: {a: 'OLD'}}}\n"
     project.write(text)
     project.run("up", "-d")

@@ -2,14 +2,9 @@
 
 import json
 import signal
-import subprocess
 import time
-from collections.abc import Callable
 
 from .conftest import ComposeProject
-
-Lines = Callable[["subprocess.Popen[str]", str], list[str]]
-
 
 HEALTHY = """
 services:
@@ -31,9 +26,7 @@ secrets: {word: {environment: WORD}}
 VARIABLES = {"FROM_ENV": "seen", "WORD": "hush"}
 
 
-def test_up_orders_by_health_injects_secrets_and_is_idempotent(
-    project: ComposeProject, lines: Lines
-) -> None:
+def test_up_orders_by_health_injects_secrets_and_is_idempotent(project, lines):
     project.write(HEALTHY)
     foreseen = project.run("--dry-run", "up", "-d", status=2, **VARIABLES)
     assert "create   container proj-app-1: it doesn't exist" in foreseen.stdout
@@ -55,7 +48,7 @@ def test_up_orders_by_health_injects_secrets_and_is_idempotent(
     assert said.index("proj-app-1  Stopped") < said.index("proj-db-1  Stopping")
 
 
-def test_either_tool_takes_over_what_the_other_made(project: ComposeProject) -> None:
+def test_either_tool_takes_over_what_the_other_made(project):
     project.write(
         HEALTHY
         + """
@@ -87,9 +80,7 @@ secrets:"""
     project.real("down")
 
 
-def test_recreation_keeps_anonymous_volumes_unless_they_are_renewed(
-    project: ComposeProject,
-) -> None:
+def test_recreation_keeps_anonymous_volumes_unless_they_are_renewed(project):
     plain = "{image: busybox, command: sleep 300, volumes: [/data], stop_grace_period: 0s%s}"
     project.write("services:\n  one: " + plain % "")
     project.run("up", "-d")
@@ -103,9 +94,7 @@ def test_recreation_keeps_anonymous_volumes_unless_they_are_renewed(
     assert project.run("exec", "-T", "one", "ls", "/data").stdout == ""
 
 
-def test_a_replacement_that_can_not_be_created_leaves_the_old_one_running(
-    project: ComposeProject,
-) -> None:
+def test_a_replacement_that_can_not_be_created_leaves_the_old_one_running(project):
     project.write("services: {one: {image: busybox, command: sleep 300, stop_grace_period: 0s}}")
     project.run("up", "-d")
     before = project.ids()
@@ -118,7 +107,7 @@ def test_a_replacement_that_can_not_be_created_leaves_the_old_one_running(
     assert project.inspect("proj-one-1")["State"]["Running"]
 
 
-def test_scaling_and_orphans(project: ComposeProject) -> None:
+def test_scaling_and_orphans(project):
     one = "  one: {image: busybox, command: sleep 300, stop_grace_period: 0s}\n"
     two = "  two: {image: busybox, command: sleep 300, stop_grace_period: 0s}\n"
     project.write(f"services:\n{one}{two}")
@@ -131,7 +120,7 @@ def test_scaling_and_orphans(project: ComposeProject) -> None:
     assert project.run("ps", "--format", "{{.Name}}").stdout == "proj-one-1\n"
 
 
-def test_a_failed_dependency_fails_the_up(project: ComposeProject) -> None:
+def test_a_failed_dependency_fails_the_up(project):
     project.write(
         """
 services:
@@ -151,12 +140,12 @@ services:
     assert "optional dependency" in project.run("up", "-d", "lax").stderr
 
 
-def test_waiting_sees_what_fails_at_once(project: ComposeProject) -> None:
+def test_waiting_sees_what_fails_at_once(project):
     project.write("services: {one: {image: busybox, command: sh -c 'exit 4'}}")
     assert "proj-one-1 exited (4)" in project.run("up", "--wait", status=1).stderr
 
 
-def test_down_leaves_services_whose_profile_is_off(project: ComposeProject) -> None:
+def test_down_leaves_services_whose_profile_is_off(project):
     project.write(
         "services:\n"
         "  one: {image: busybox, command: sleep 300, stop_grace_period: 0s}\n"
@@ -168,7 +157,7 @@ def test_down_leaves_services_whose_profile_is_off(project: ComposeProject) -> N
     project.run("--profile", "more", "down")
 
 
-def test_the_foreground_ends_with_the_status_of_the_service_named(project: ComposeProject) -> None:
+def test_the_foreground_ends_with_the_status_of_the_service_named(project):
     project.write(
         """
 services:
@@ -182,7 +171,7 @@ services:
     assert not project.inspect("proj-other-1")["State"]["Running"]
 
 
-def test_an_interrupt_stops_the_project(project: ComposeProject, lines: Lines) -> None:
+def test_an_interrupt_stops_the_project(project, lines):
     project.write(
         "services: {one: {image: busybox, command: sh -c 'echo up; sleep 300', "
         "stop_grace_period: 0s}}"
@@ -196,7 +185,7 @@ def test_an_interrupt_stops_the_project(project: ComposeProject, lines: Lines) -
     assert not project.inspect("proj-one-1")["State"]["Running"]
 
 
-def test_logs_are_followed_over_a_restart(project: ComposeProject, lines: Lines) -> None:
+def test_logs_are_followed_over_a_restart(project, lines):
     project.write(
         "services: {one: {image: busybox, command: sh -c 'echo round; sleep 300', "
         "stop_grace_period: 0s}}"
@@ -212,7 +201,7 @@ def test_logs_are_followed_over_a_restart(project: ComposeProject, lines: Lines)
     assert process.returncode == 0
 
 
-def test_run_starts_dependencies_and_returns_the_status(project: ComposeProject) -> None:
+def test_run_starts_dependencies_and_returns_the_status(project):
     project.write(
         """
 services:
@@ -226,7 +215,7 @@ services:
     assert project.run("ps", "-a", "--format", "{{.Service}}").stdout == "db\n"
 
 
-def test_hooks_run_after_the_start_and_before_the_stop(project: ComposeProject) -> None:
+def test_hooks_run_after_the_start_and_before_the_stop(project):
     project.write(
         """
 services:
@@ -244,7 +233,7 @@ services:
     assert (project.folder / "out" / "log").read_text() == "started\nstopping\n"
 
 
-def test_build_names_labels_and_runs_the_image(project: ComposeProject) -> None:
+def test_build_names_labels_and_runs_the_image(project):
     project.write("FROM busybox\nARG WHO\nENV W=$WHO\nCMD echo built for $W\n", "app/Dockerfile")
     project.write("services: {app: {build: {context: app, args: {WHO: me}}}}")
     done = project.run("up", "--abort-on-container-exit")
@@ -254,7 +243,7 @@ def test_build_names_labels_and_runs_the_image(project: ComposeProject) -> None:
     assert "Image proj-app:latest  Removed" in project.run("down", "--rmi", "local").stderr
 
 
-def test_watch_copies_changed_files(project: ComposeProject, lines: Lines) -> None:
+def test_watch_copies_changed_files(project, lines):
     project.write("one", "src/a.txt")
     project.write(
         """
@@ -286,9 +275,7 @@ def _files(project: ComposeProject) -> str:
     return project.run("exec", "-T", "app", "find", "/app", "-type", "f").stdout
 
 
-def test_kill_and_exec_reach_the_containers_of_run_and_rm_and_down_leave_them(
-    project: ComposeProject,
-) -> None:
+def test_kill_and_exec_reach_the_containers_of_run_and_rm_and_down_leave_them(project):
     project.write("services: {web: {image: busybox, command: sleep 300, stop_grace_period: 0s}}")
     project.run("up", "-d")
     project.run("run", "-d", "--name", "once", "web", "sleep", "300")
@@ -301,9 +288,7 @@ def test_kill_and_exec_reach_the_containers_of_run_and_rm_and_down_leave_them(
     assert project.inspect("once")["State"]["Status"] == "exited"
 
 
-def test_a_variable_without_value_comes_from_the_surroundings_or_the_env_file(
-    project: ComposeProject,
-) -> None:
+def test_a_variable_without_value_comes_from_the_surroundings_or_the_env_file(project):
     project.write("services: {web: {image: busybox, command: sleep 300, stop_grace_period: 0s}}")
     project.write("FROM_FILE=file\n", ".env")
     words = ("-e", "FROM_FILE", "-e", "OURS", "-e", "G=given")
@@ -315,7 +300,7 @@ def test_a_variable_without_value_comes_from_the_surroundings_or_the_env_file(
     )
 
 
-def test_start_begins_with_what_a_service_needs(project: ComposeProject) -> None:
+def test_start_begins_with_what_a_service_needs(project):
     project.write(
         """
 services:

@@ -43,9 +43,7 @@ def terminal(project: ComposeProject) -> Iterator[Open]:
         each.close()
 
 
-def test_exec_has_a_terminal_and_returns_the_status(
-    project: ComposeProject, terminal: Open
-) -> None:
+def test_exec_has_a_terminal_and_returns_the_status(project, terminal):
     project.write(ONE)
     project.run("up", "-d")
     shell = terminal("exec", "one", "sh")
@@ -57,9 +55,7 @@ def test_exec_has_a_terminal_and_returns_the_status(
     assert shell.end() == 7
 
 
-def test_run_has_a_terminal_and_removes_its_container(
-    project: ComposeProject, terminal: Open
-) -> None:
+def test_run_has_a_terminal_and_removes_its_container(project, terminal):
     project.write(ONE)
     shell = terminal("run", "--rm", "one")
     shell.until("# ")
@@ -69,9 +65,7 @@ def test_run_has_a_terminal_and_removes_its_container(
     assert project.run("ps", "-aq", "--all").stdout == ""
 
 
-def test_attach_detaches_and_leaves_the_program_running(
-    project: ComposeProject, terminal: Open
-) -> None:
+def test_attach_detaches_and_leaves_the_program_running(project, terminal):
     project.write(ONE)
     project.run("up", "-d")
     shell = terminal("attach", "one")
@@ -82,7 +76,7 @@ def test_attach_detaches_and_leaves_the_program_running(
     assert project.inspect("proj-one-1")["State"]["Running"]
 
 
-def test_attach_ends_with_the_programs_status(project: ComposeProject, terminal: Open) -> None:
+def test_attach_ends_with_the_programs_status(project, terminal):
     project.write(ONE)
     project.run("up", "-d")
     shell = terminal("attach", "one")
@@ -90,7 +84,7 @@ def test_attach_ends_with_the_programs_status(project: ComposeProject, terminal:
     assert shell.end() == 9
 
 
-def test_progress_is_drawn_in_place(project: ComposeProject, terminal: Open) -> None:
+def test_progress_is_drawn_in_place(project, terminal):
     project.write(ONE)
     up = terminal("up", "-d")
     up.until("[+] Running 2/2")
@@ -98,9 +92,7 @@ def test_progress_is_drawn_in_place(project: ComposeProject, terminal: Open) -> 
     assert up.end() == 0
 
 
-def test_a_second_interrupt_kills_what_would_not_stop(
-    project: ComposeProject, terminal: Open
-) -> None:
+def test_a_second_interrupt_kills_what_would_not_stop(project, terminal):
     project.write(STUBBORN)
     up = terminal("up")
     up.until("up\r\n")

@@ -3,13 +3,10 @@
 import signal
 import subprocess
 import time
-from collections.abc import Callable
 
 import pytest
 
 from .conftest import ComposeProject
-
-Lines = Callable[["subprocess.Popen[str]", str], list[str]]
 
 BUILT = """
 services:
@@ -46,9 +43,7 @@ def dangling(project: ComposeProject) -> list[str]:
 
 
 @pytest.mark.parametrize("prune", [True, False])
-def test_rebuild_makes_image_and_container_new(
-    project: ComposeProject, lines: Lines, prune: bool
-) -> None:
+def test_rebuild_makes_image_and_container_new(project, lines, prune):
     project.write("one", "src/a")
     project.write(BUILT)
     process = project.spawn("watch", f"--prune={str(prune).lower()}")
@@ -64,7 +59,7 @@ def test_rebuild_makes_image_and_container_new(
     project.engine.docker("image", "prune", "-f")
 
 
-def test_sync_and_exec_runs_the_command_there(project: ComposeProject, lines: Lines) -> None:
+def test_sync_and_exec_runs_the_command_there(project, lines):
     project.write("one", "src/a")
     project.write(ACTING % "sync+exec")
     process = project.spawn("watch")
@@ -80,7 +75,7 @@ def test_sync_and_exec_runs_the_command_there(project: ComposeProject, lines: Li
     assert found == "two"
 
 
-def test_sync_and_restart_restarts_the_container(project: ComposeProject, lines: Lines) -> None:
+def test_sync_and_restart_restarts_the_container(project, lines):
     project.write("one", "src/a")
     project.write(ACTING % "sync+restart")
     process = project.spawn("watch")
@@ -93,7 +88,7 @@ def test_sync_and_restart_restarts_the_container(project: ComposeProject, lines:
     assert project.run("exec", "-T", "app", "cat", "/app/a").stdout == "two"
 
 
-def test_up_watches_beside_the_logs(project: ComposeProject, lines: Lines) -> None:
+def test_up_watches_beside_the_logs(project, lines):
     project.write("one", "src/a")
     project.write(ACTING % "sync+restart")
     process = project.spawn("up", "--watch")

@@ -8,8 +8,7 @@ from sampan.errors import InvalidArgument
 
 
 @pytest.mark.parametrize(
-    ("text", "keys"),
-    [("ctrl-p,ctrl-q", b"\x10\x11"), ("a,ctrl-X", b"a\x18"), ("ctrl-[", b"\x1b")],
+    ("text", "keys"), [("ctrl-p,ctrl-q", b"\x10\x11"), ("a,ctrl-X", b"a\x18"), ("ctrl-[", b"\x1b")]
 )
 def test_detach_keys_are_parsed(text, keys):
     assert parse_keys(text) == keys

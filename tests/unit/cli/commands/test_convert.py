@@ -16,9 +16,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_a_file_may_stand_without_its_flag(
-    folder: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_file_may_stand_without_its_flag(folder, capsys):
     environment = {"HOME": "/", "PWD": str(folder)}
     words = ["convert", "--to", "kubernetes", "boat.yaml", "web"]
     assert main(words, environment) == 0
@@ -27,15 +25,13 @@ def test_a_file_may_stand_without_its_flag(
     assert "image: cache" not in said
 
 
-def test_another_word_is_a_service(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_another_word_is_a_service(folder, capsys):
     environment = {"HOME": "/", "PWD": str(folder)}
     assert main(["convert", "--to", "ecs", "-f", "boat.yaml", "absent.yaml"], environment) == 1
     assert "no such service: absent.yaml" in capsys.readouterr().err
 
 
-def test_a_project_without_services_is_no_manifest(
-    folder: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_project_without_services_is_no_manifest(folder, capsys):
     (folder / "boat.yaml").write_text("services: {web: {image: web, profiles: [later]}}\n")
     assert main(["convert", "--to", "kubernetes", "boat.yaml"], {"HOME": "/", "PWD": "/"}) == 1
     assert capsys.readouterr() == ("", "no service selected\n")

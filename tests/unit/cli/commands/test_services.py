@@ -11,11 +11,7 @@ def test_service_create_sends_what_dockers_client_sends(sampan, engine, registry
         "Name": "web",
         "Labels": {},
         "TaskTemplate": {
-            "ContainerSpec": {
-                "Image": "nginx:latest@" + DIGEST,
-                "Init": False,
-                "DNSConfig": {},
-            },
+            "ContainerSpec": {"Image": "nginx:latest@" + DIGEST, "Init": False, "DNSConfig": {}},
             "Resources": {"Limits": {}, "Reservations": {}},
             "Placement": {"Platforms": [{"Architecture": "amd64", "OS": "linux"}]},
             "ForceUpdate": 0,
@@ -24,12 +20,7 @@ def test_service_create_sends_what_dockers_client_sends(sampan, engine, registry
         "EndpointSpec": {
             "Mode": "vip",
             "Ports": [
-                {
-                    "Protocol": "tcp",
-                    "TargetPort": 80,
-                    "PublishedPort": 80,
-                    "PublishMode": "ingress",
-                }
+                {"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 80, "PublishMode": "ingress"}
             ],
         },
     }

@@ -45,7 +45,7 @@ def inspected(status: str, *, health: str = "", code: int = 0) -> dict[str, Any]
         (inspected("running"), COMPLETED, False),
     ],
 )
-def test_verdicts(found: dict[str, Any], condition: str, holds: bool) -> None:
+def test_verdicts(found, condition, holds):
     assert is_condition_met(DB, found, condition) is holds
 
 
@@ -58,9 +58,7 @@ def test_verdicts(found: dict[str, Any], condition: str, holds: bool) -> None:
         (inspected("exited", code=4), COMPLETED, NotCompleted, "complete successfully: exit 4"),
     ],
 )
-def test_what_can_not_hold_any_more(
-    found: dict[str, Any], condition: str, failure: type[Exception], told: str
-) -> None:
+def test_what_can_not_hold_any_more(found, condition, failure, told):
     with pytest.raises(failure, match=told):
         is_condition_met(DB, found, condition)
 
@@ -88,7 +86,7 @@ def waited(api: Answers, seen: Seen, **how: Any) -> None:
     ConditionWaiter(api, seen).dependencies("web", wanted, {"db": [DB]})  # type: ignore[arg-type]
 
 
-def test_waits_until_healthy_and_reports_it() -> None:
+def test_waits_until_healthy_and_reports_it():
     seen = Seen()
     api = Answers(inspected("running", health="starting"), inspected("running", health="healthy"))
     waited(api, seen, condition=HEALTHY)
@@ -96,30 +94,30 @@ def test_waits_until_healthy_and_reports_it() -> None:
     assert api.answers == []
 
 
-def test_a_required_dependency_that_fails_is_a_failure() -> None:
+def test_a_required_dependency_that_fails_is_a_failure():
     api = Answers(inspected("running", health="unhealthy"))
     told = "dependency failed to start: container p-db-1 is unhealthy"
     with pytest.raises(DependencyFailed, match=told):
         waited(api, Seen(), condition=HEALTHY)
 
 
-def test_one_without_a_health_check_that_is_just_ending_says_how_it_ended() -> None:
+def test_one_without_a_health_check_that_is_just_ending_says_how_it_ended():
     api = Answers(inspected("running"), inspected("exited", code=1))
     with pytest.raises(DependencyFailed, match=r"failed to start: container p-db-1 exited \(1\)"):
         waited(api, Seen(), condition=HEALTHY)
 
 
-def test_one_that_is_not_required_only_warns() -> None:
+def test_one_that_is_not_required_only_warns():
     seen = Seen()
     waited(Answers(inspected("exited", code=1)), seen, condition=COMPLETED, required=False)
     assert seen.events[-1].phase is StepPhase.WARNING
 
 
-def test_a_started_dependency_is_not_asked_about() -> None:
+def test_a_started_dependency_is_not_asked_about():
     waited(Answers(), Seen(), condition="service_started")
 
 
-def test_a_dependency_without_containers_is_missing() -> None:
+def test_a_dependency_without_containers_is_missing():
     with pytest.raises(DependencyMissing, match="web is missing dependency db"):
         ConditionWaiter(Answers(), Seen()).dependencies(  # type: ignore[arg-type]
             "web", {"db": DependsOn(condition=HEALTHY)}, {}
@@ -156,8 +154,8 @@ class Crashing(Answers):
     ],
 )
 def test_a_container_that_keeps_exiting_ends_the_waiting_with_its_last_lines(
-    monkeypatch: pytest.MonkeyPatch, health: str, told: str, words: list[str]
-) -> None:
+    monkeypatch, health, told, words
+):
     seen, api = Seen(), Crashing(health)
     monkeypatch.setattr("time.sleep", lambda _: None)
     monkeypatch.setattr("time.monotonic", lambda: api.clock)

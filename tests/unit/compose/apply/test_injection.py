@@ -8,7 +8,7 @@ from sampan.compose.apply.injection import pack_file
 from sampan.compose.model.attributes import FileReference
 
 
-def test_files_are_of_today() -> None:
+def test_files_are_of_today():
     archive = pack_file("/usr/share/page", b"text", FileReference(source="page"))
     with tarfile.open(fileobj=io.BytesIO(archive)) as found:
         members = found.getmembers()

@@ -6,7 +6,7 @@ from sampan.compose.apply.logs import LogPrinter, read_lines
 from sampan.wire.stdcopy import Stream, frame
 
 
-def test_lines_of_both_streams_are_put_together_apart() -> None:
+def test_lines_of_both_streams_are_put_together_apart():
     data = (
         frame(Stream.STDOUT, b"one\ntw")
         + frame(Stream.STDERR, b"err")
@@ -16,11 +16,11 @@ def test_lines_of_both_streams_are_put_together_apart() -> None:
     assert list(read_lines(chunks, framed=True)) == ["one", "two", "err"]
 
 
-def test_a_terminal_has_no_frames_and_ends_lines_its_own_way() -> None:
+def test_a_terminal_has_no_frames_and_ends_lines_its_own_way():
     assert list(read_lines([b"a\r\nb", b"c"], framed=False)) == ["a", "bc"]
 
 
-def test_prefixes_are_aligned() -> None:
+def test_prefixes_are_aligned():
     out = io.StringIO()
     printer = LogPrinter(out)
     printer.register(["a-1", "longer-1"])
@@ -30,7 +30,7 @@ def test_prefixes_are_aligned() -> None:
     assert out.getvalue() == "a-1       | text\nlonger-1  | text\na-1 exited with code 0\n"
 
 
-def test_each_name_keeps_its_colour() -> None:
+def test_each_name_keeps_its_colour():
     out = io.StringIO()
     printer = LogPrinter(out, coloured=True)
     for name in ("a", "b", "a"):
@@ -40,13 +40,13 @@ def test_each_name_keeps_its_colour() -> None:
     assert first.partition("a")[0] != second.partition("b")[0]
 
 
-def test_no_prefix_on_demand() -> None:
+def test_no_prefix_on_demand():
     out = io.StringIO()
     LogPrinter(out, prefixed=False).line("a", "text")
     assert out.getvalue() == "text\n"
 
 
-def test_standard_error_and_hooks_of_a_container() -> None:
+def test_standard_error_and_hooks_of_a_container():
     out, errors = io.StringIO(), io.StringIO()
     printer = LogPrinter(out, errors)
     printer.line("web-1", "text")

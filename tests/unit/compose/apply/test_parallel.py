@@ -7,7 +7,7 @@ import pytest
 from sampan.compose.apply.parallel import ParallelStep, gather, run_steps
 
 
-def test_a_step_begins_when_those_before_it_have_ended() -> None:
+def test_a_step_begins_when_those_before_it_have_ended():
     done: list[str] = []
     steps = [
         ParallelStep("c", lambda: done.append("c"), frozenset({"a", "b"})),
@@ -18,7 +18,7 @@ def test_a_step_begins_when_those_before_it_have_ended() -> None:
     assert done == ["a", "b", "c"]
 
 
-def test_independent_steps_run_at_the_same_time() -> None:
+def test_independent_steps_run_at_the_same_time():
     first, second = Event(), Event()
 
     def one() -> bool:
@@ -32,7 +32,7 @@ def test_independent_steps_run_at_the_same_time() -> None:
     assert gather([one, two]) == [True, True]
 
 
-def test_the_limit_holds() -> None:
+def test_the_limit_holds():
     lock, running, most = Lock(), 0, 0
 
     def work() -> None:
@@ -48,7 +48,7 @@ def test_the_limit_holds() -> None:
     assert most == 2
 
 
-def test_after_a_failure_nothing_new_begins() -> None:
+def test_after_a_failure_nothing_new_begins():
     done: list[str] = []
 
     def fail() -> None:
@@ -60,5 +60,5 @@ def test_after_a_failure_nothing_new_begins() -> None:
     assert done == []
 
 
-def test_results_keep_the_order_of_the_calls() -> None:
+def test_results_keep_the_order_of_the_calls():
     assert gather([lambda number=number: number for number in range(5)]) == [0, 1, 2, 3, 4]  # type: ignore[misc]

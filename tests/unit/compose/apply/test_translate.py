@@ -68,7 +68,7 @@ def project() -> Project:
     )
 
 
-def test_labels_are_those_of_docker_compose() -> None:
+def test_labels_are_those_of_docker_compose():
     depends = {"db": DependsOn(condition="service_healthy", restart=True)}
     labels = body_of(labels={"my": "label"}, depends_on=depends)["Labels"]
     assert labels == {
@@ -86,21 +86,21 @@ def test_labels_are_those_of_docker_compose() -> None:
     }
 
 
-def test_a_replacement_says_what_it_replaces() -> None:
+def test_a_replacement_says_what_it_replaces():
     around = replace(AROUND, replaces="web-1")
     assert body_of(around)["Labels"]["com.docker.compose.replace"] == "web-1"
 
 
-def test_commands_tell_absent_from_empty() -> None:
+def test_commands_tell_absent_from_empty():
     assert (body_of()["Cmd"], body_of(command=())["Cmd"]) == (None, [])
     assert body_of(entrypoint=("sh", "-c"))["Entrypoint"] == ["sh", "-c"]
 
 
-def test_a_variable_without_value_stands_alone() -> None:
+def test_a_variable_without_value_stands_alone():
     assert body_of(environment={"A": "b", "N": None, "E": ""})["Env"] == ["A=b", "N", "E="]
 
 
-def test_ports_bind_and_expose() -> None:
+def test_ports_bind_and_expose():
     ports = (
         ServicePort(target=80, published="8080", protocol="tcp"),
         ServicePort(target=80, published="8081", host_ip="127.0.0.1", protocol="tcp"),
@@ -109,15 +109,12 @@ def test_ports_bind_and_expose() -> None:
     body = body_of(ports=ports, expose=("99",))
     assert sorted(body["ExposedPorts"]) == ["53/udp", "80/tcp", "99"]
     assert body["HostConfig"]["PortBindings"] == {
-        "80/tcp": [
-            {"HostIp": "", "HostPort": "8080"},
-            {"HostIp": "127.0.0.1", "HostPort": "8081"},
-        ],
+        "80/tcp": [{"HostIp": "", "HostPort": "8080"}, {"HostIp": "127.0.0.1", "HostPort": "8081"}],
         "53/udp": [{"HostIp": "", "HostPort": ""}],
     }
 
 
-def test_the_short_mount_form_is_used_where_it_says_all() -> None:
+def test_the_short_mount_form_is_used_where_it_says_all():
     volumes = (
         VolumeMount(type="volume", source="named", target="/a"),
         VolumeMount(
@@ -162,13 +159,13 @@ def test_the_short_mount_form_is_used_where_it_says_all() -> None:
         ),
     ],
 )
-def test_the_long_mount_form(volume: VolumeMount, mount: dict[str, object]) -> None:
+def test_the_long_mount_form(volume, mount):
     (found,) = body_of(volumes=(volume,))["HostConfig"]["Mounts"]
     given = {key: value for key, value in found.items() if key in mount}
     assert (given, found["Target"]) == (mount, "/b")
 
 
-def test_anonymous_volumes_come_along() -> None:
+def test_anonymous_volumes_come_along():
     volumes = (VolumeMount(type="volume", target="/anon"),)
     around = replace(
         AROUND,
@@ -183,7 +180,7 @@ def test_anonymous_volumes_come_along() -> None:
     assert sorted((m["Target"], m["Source"]) for m in mounts) == [("/anon", "v1"), ("/img", "v2")]
 
 
-def test_files_of_secrets_and_configs_are_bound_read_only() -> None:
+def test_files_of_secrets_and_configs_are_bound_read_only():
     body = body_of(
         secrets=(FileReference(source="s"), FileReference(source="s", target="/abs")),
         configs=(FileReference(source="c", target="/etc/c"), FileReference(source="i")),
@@ -196,12 +193,12 @@ def test_files_of_secrets_and_configs_are_bound_read_only() -> None:
     ]
 
 
-def test_external_secrets_need_a_swarm() -> None:
+def test_external_secrets_need_a_swarm():
     with pytest.raises(ExternalFile, match="unsupported external secret"):
         body_of(secrets=(FileReference(source="e"),))
 
 
-def test_networks_by_priority_with_aliases_and_links() -> None:
+def test_networks_by_priority_with_aliases_and_links():
     back = NetworkAttachment(aliases=("api",), ipv4_address="10.0.0.9", priority=10, gw_priority=3)
     body = body_of(
         replace(AROUND, links={"db": ["p-db-1"]}),
@@ -219,20 +216,19 @@ def test_networks_by_priority_with_aliases_and_links() -> None:
     assert body["HostConfig"]["Links"] == points["p_default"]["Links"] == links
 
 
-def test_a_network_mode_has_no_endpoints() -> None:
+def test_a_network_mode_has_no_endpoints():
     body = body_of(network_mode="host", networks={})
     assert body["HostConfig"]["NetworkMode"] == "host"
     assert body["NetworkingConfig"]["EndpointsConfig"] == {}
 
 
-def test_limits_of_deploy_win() -> None:
+def test_limits_of_deploy_win():
     resources = DeployResources(
         limits=ResourceAmounts(cpus=Float32(0.5), memory=Bytes(64), pids=7),
         reservations=ResourceAmounts(memory=Bytes(32)),
     )
     deploy = Deploy(
-        resources=resources,
-        restart_policy=RestartPolicy(condition="on-failure", max_attempts=3),
+        resources=resources, restart_policy=RestartPolicy(condition="on-failure", max_attempts=3)
     )
     host = body_of(deploy=deploy, restart="always", mem_limit=Bytes(1))["HostConfig"]
     assert (host["NanoCpus"], host["Memory"], host["PidsLimit"]) == (500_000_000, 64, 7)
@@ -248,11 +244,11 @@ def test_limits_of_deploy_win() -> None:
         ("", {"Name": "", "MaximumRetryCount": 0}),
     ],
 )
-def test_restart_policies(restart: str, policy: dict[str, object]) -> None:
+def test_restart_policies(restart, policy):
     assert body_of(restart=restart)["HostConfig"]["RestartPolicy"] == policy
 
 
-def test_devices_and_limits_of_processes() -> None:
+def test_devices_and_limits_of_processes():
     host = body_of(
         devices=(
             ServiceDevice(source="/dev/null", target="/dev/x", permissions="rw"),
@@ -268,7 +264,7 @@ def test_devices_and_limits_of_processes() -> None:
     ]
 
 
-def test_health_checks_and_grace_periods() -> None:
+def test_health_checks_and_grace_periods():
     check = Healthcheck(test=("CMD", "true"), interval=Duration(5), retries=2)
     body = body_of(healthcheck=check, stop_grace_period=Duration(90_000_000_000))
     assert body["Healthcheck"] == {"Test": ["CMD", "true"], "Interval": 5, "Retries": 2}
@@ -284,12 +280,12 @@ def test_health_checks_and_grace_periods() -> None:
         ({"use_api_socket": True}, "use_api_socket"),
     ],
 )
-def test_what_can_not_be_honoured_is_refused_by_name(change: dict[str, object], key: str) -> None:
+def test_what_can_not_be_honoured_is_refused_by_name(change, key):
     with pytest.raises(NotHonoured, match=f'service "web": {key} is not supported'):
         body_of(**change)
 
 
-def test_references_are_resolved_before_hashing() -> None:
+def test_references_are_resolved_before_hashing():
     service = ComposeService(name="side", network_mode="service:main", volumes_from=("main:ro",))
     known = resolve_references(service, {"main": ["abc"]})
     assert (known.network_mode, known.volumes_from) == ("container:abc", ("abc:ro",))
@@ -302,7 +298,7 @@ def test_references_are_resolved_before_hashing() -> None:
         resolve_references(service, {})
 
 
-def test_a_one_off_container_has_its_own_command_and_no_ports() -> None:
+def test_a_one_off_container_has_its_own_command_and_no_ports():
     service = ComposeService(
         name="web",
         image="busybox",
@@ -314,11 +310,7 @@ def test_a_one_off_container_has_its_own_command_and_no_ports() -> None:
         volumes=(VolumeMount(type="volume", source="named", target="/v"),),
     )
     choices = OneOff(
-        command=["env"],
-        environment={"Z": "9"},
-        volumes=["./x:/v:ro"],
-        ports=["81:81"],
-        remove=True,
+        command=["env"], environment={"Z": "9"}, volumes=["./x:/v:ro"], ports=["81:81"], remove=True
     )
     changed = apply_choices(service, choices, "/w")
     around = CreateInputs(slug="a" * 64, name="p-web-run-aaaaaaaaaaaa", aliases=False)
@@ -334,7 +326,7 @@ def test_a_one_off_container_has_its_own_command_and_no_ports() -> None:
     assert points["p_default"]["Aliases"] == ["p-web-run-aaaaaaaaaaaa"]
 
 
-def test_an_entrypoint_from_the_command_line_drops_the_command() -> None:
+def test_an_entrypoint_from_the_command_line_drops_the_command():
     service = ComposeService(name="web", command=("serve",))
     changed = apply_choices(service, OneOff(entrypoint="sh -c 'a b'"), "/w")
     assert (changed.entrypoint, changed.command) == (("sh", "-c", "a b"), ())

@@ -22,7 +22,7 @@ def project_of(*rules: WatchRule, build: BuildSection | None = BUILD) -> Project
     return Project(name="p", working_dir=Path("/w"), services={"web": service})
 
 
-def test_files_below_a_rule_are_synced_to_its_target() -> None:
+def test_files_below_a_rule_are_synced_to_its_target():
     rules = list_rules(project_of(WatchRule(path="/w/src", action="sync", target="/app")), {})
     found = plan_reactions(rules, [Path("/w/src/a/b.py"), Path("/w/other.py")])
     assert found["web"].sync == {Path("/w/src/a/b.py"): "/app/a/b.py"}
@@ -30,28 +30,28 @@ def test_files_below_a_rule_are_synced_to_its_target() -> None:
     assert not found["web"].restart
 
 
-def test_a_rule_for_one_file() -> None:
+def test_a_rule_for_one_file():
     rule = WatchRule(path="/w/conf", action="sync+restart", target="/etc/conf")
     found = plan_reactions(list_rules(project_of(rule), {}), [Path("/w/conf")])
     assert found["web"].sync == {Path("/w/conf"): "/etc/conf"}
     assert found["web"].restart
 
 
-def test_ignored_files_and_editors_leftovers_do_nothing() -> None:
+def test_ignored_files_and_editors_leftovers_do_nothing():
     rule = WatchRule(path="/w/src", action="sync", target="/app", ignore=("node_modules/",))
     rules = list_rules(project_of(rule), {"web": "src/*.log\n"})
     paths = ["/w/src/node_modules/x.js", "/w/src/.a.swp", "/w/src/b~", "/w/src/x.log"]
     assert plan_reactions(rules, map(Path, paths)) == {}
 
 
-def test_include_narrows() -> None:
+def test_include_narrows():
     rule = WatchRule(path="/w/src", action="restart", include=("*.py",))
     rules = list_rules(project_of(rule), {})
     assert plan_reactions(rules, [Path("/w/src/a.txt")]) == {}
     assert plan_reactions(rules, [Path("/w/src/a.py")])["web"].restart
 
 
-def test_sync_and_exec_runs_a_command_once() -> None:
+def test_sync_and_exec_runs_a_command_once():
     rule = WatchRule(
         path="/w/s", action="sync+exec", target="/t", exec=LifecycleHook(command=("reload",))
     )
@@ -60,7 +60,7 @@ def test_sync_and_exec_runs_a_command_once() -> None:
     assert len(found["web"].sync) == 2
 
 
-def test_rebuild_is_seen_beside_other_rules() -> None:
+def test_rebuild_is_seen_beside_other_rules():
     rules = list_rules(
         project_of(
             WatchRule(path="/w", action="rebuild"),
@@ -71,7 +71,7 @@ def test_rebuild_is_seen_beside_other_rules() -> None:
     assert plan_reactions(rules, [Path("/w/x")])["web"].rebuild
 
 
-def test_what_can_not_be_watched_is_refused() -> None:
+def test_what_can_not_be_watched_is_refused():
     with pytest.raises(NoRules):
         list_rules(project_of(), {})
     with pytest.raises(BadAction, match="paint"):

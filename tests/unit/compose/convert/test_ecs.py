@@ -129,10 +129,7 @@ def test_secrets_come_as_variables_and_are_reported(convert):
 
 @pytest.mark.parametrize(
     ("policy", "expected"),
-    [
-        ("always", {"enabled": True}),
-        ("on-failure", {"enabled": True, "ignoredExitCodes": [0]}),
-    ],
+    [("always", {"enabled": True}), ("on-failure", {"enabled": True, "ignoredExitCodes": [0]})],
 )
 def test_restart_policies(convert, policy, expected):
     web, _ = one(convert, f"restart: {policy}")

@@ -312,8 +312,7 @@ def test_labels_that_do_not_fit_become_annotations(convert):
 
 
 @pytest.mark.parametrize(
-    "keys",
-    ["ulimits: {nproc: 5}", "cgroup: host", "init: true", "mac_address: aa:bb", "uts: host"],
+    "keys", ["ulimits: {nproc: 5}", "cgroup: host", "init: true", "mac_address: aa:bb", "uts: host"]
 )
 def test_nothing_is_lost_silently(convert, keys):
     _, _, report = one(convert, keys)

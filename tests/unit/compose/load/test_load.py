@@ -93,11 +93,7 @@ FAULTS = {
         3,
         "/no.yaml: no such file or directory",
     ),
-    "include": (
-        "include:\n  - no.yaml\n",
-        2,
-        "/no.yaml: no such file or directory",
-    ),
+    "include": ("include:\n  - no.yaml\n", 2, "/no.yaml: no such file or directory"),
     "env file": (
         "services:\n  web:\n    image: a\n    env_file: no.env\n",
         4,
@@ -111,11 +107,7 @@ FAULTS = {
             "compose project"
         ),
     ),
-    "secret": (
-        "secrets:\n  s: {}\n",
-        2,
-        "secrets.s: one of file|environment must be set",
-    ),
+    "secret": ("secrets:\n  s: {}\n", 2, "secrets.s: one of file|environment must be set"),
     "scale": (
         "services:\n  web: {image: a, container_name: xx, scale: 2}\n",
         2,

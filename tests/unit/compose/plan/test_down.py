@@ -31,27 +31,27 @@ def removed(known: Project | None, **options: object) -> list[str]:
     return [action.container.id for action in plan.actions if action.container]
 
 
-def test_services_whose_profile_is_off_stay() -> None:
+def test_services_whose_profile_is_off_stay():
     assert removed(project()) == ["web"]
     assert removed(project(), remove_orphans=True) == ["web", "gone"]
 
 
-def test_a_service_that_is_named_goes_whatever_its_profile() -> None:
+def test_a_service_that_is_named_goes_whatever_its_profile():
     assert removed(project(), services=frozenset({"debug"})) == ["debug"]
 
 
-def test_without_files_everything_goes() -> None:
+def test_without_files_everything_goes():
     assert removed(None) == ["web", "debug", "gone"]
 
 
-def test_the_last_services_that_are_named_take_the_network_along() -> None:
+def test_the_last_services_that_are_named_take_the_network_along():
     present = replace(PRESENT, networks=("p_default",))
     plan = plan_down(project(), present, DownOptions(services=frozenset({"web"})))
     assert [action.name for action in plan.actions] == ["p-web-1", "p_default"]
     assert not plan_down(project(), present, DownOptions(services=frozenset({"x"}))).actions
 
 
-def test_local_images_are_those_that_were_built_whatever_their_name() -> None:
+def test_local_images_are_those_that_were_built_whatever_their_name():
     known = replace(
         project(),
         services={

@@ -5,7 +5,7 @@ from sampan.compose.plan.from_labels import read_project_from_labels
 from sampan.compose.plan.observe import ObservedContainer
 
 
-def test_labels_tell_what_services_depend_on() -> None:
+def test_labels_tell_what_services_depend_on():
     text = "db:service_healthy:true,gone:service_started:false"
     labels = {DEPENDENCIES: text, WORKING_DIR: "/srv"}
     found = read_project_from_labels(

@@ -22,21 +22,21 @@ def planned(
     return plan_images(project_of(service_of("web", **changes)), images, choice)
 
 
-def test_what_is_here_is_not_fetched() -> None:
+def test_what_is_here_is_not_fetched():
     assert planned(HERE, ImageChoice()) == []
 
 
-def test_what_is_missing_is_pulled_once_for_all_services() -> None:
+def test_what_is_missing_is_pulled_once_for_all_services():
     project = project_of(service_of("one"), service_of("two"))
     assert [a.id for a in plan_images(project, {}, ImageChoice())] == ["pull image busybox"]
 
 
 @pytest.mark.parametrize("policy", ["never", "build"])
-def test_policies_that_never_pull(policy: str) -> None:
+def test_policies_that_never_pull(policy):
     assert planned({}, ImageChoice(), pull_policy=policy) == []
 
 
-def test_always_pulls_and_the_flag_wins_over_the_policy() -> None:
+def test_always_pulls_and_the_flag_wins_over_the_policy():
     assert [a.reason for a in planned(HERE, ImageChoice(), pull_policy="always")] == [
         "the policy is always"
     ]
@@ -47,28 +47,28 @@ def test_always_pulls_and_the_flag_wins_over_the_policy() -> None:
     ("policy", "days", "pulls"),
     [("daily", 0.5, 0), ("daily", 2, 1), ("weekly", 2, 0), ("every_12h", 0.6, 1)],
 )
-def test_periods_count_from_the_last_pull(policy: str, days: float, pulls: int) -> None:
+def test_periods_count_from_the_last_pull(policy, days, pulls):
     choice = ImageChoice(now_s=NEW_YEAR_S + days * DAY_S)
     assert len(planned(HERE, choice, pull_policy=policy)) == pulls
 
 
-def test_unknown_policies_are_refused() -> None:
+def test_unknown_policies_are_refused():
     with pytest.raises(BadPullPolicy, match="sometimes"):
         planned(HERE, ImageChoice(), pull_policy="sometimes")
 
 
-def test_image_and_build_pulls_first_and_builds_when_that_fails() -> None:
+def test_image_and_build_pulls_first_and_builds_when_that_fails():
     pull, build = planned({}, ImageChoice(), build=BUILD)
     assert (pull.optional, build.optional) == (True, True)
     assert build.id == "build image busybox"
 
 
-def test_build_alone_gets_the_name_of_project_and_service() -> None:
+def test_build_alone_gets_the_name_of_project_and_service():
     (build,) = planned({}, ImageChoice(), build=BUILD, image="")
     assert (build.id, build.optional) == ("build image p-web", False)
 
 
-def test_build_on_demand_and_not_at_all() -> None:
+def test_build_on_demand_and_not_at_all():
     assert [a.id for a in planned(HERE, ImageChoice(build=True), build=BUILD)] == [
         "build image busybox"
     ]
@@ -78,7 +78,7 @@ def test_build_on_demand_and_not_at_all() -> None:
 
 
 @pytest.mark.parametrize("names", [("celery", "web"), ("web", "celery")])
-def test_what_one_service_builds_isnt_missing_for_another(names: tuple[str, str]) -> None:
+def test_what_one_service_builds_isnt_missing_for_another(names):
     known = {"web": service_of("web", build=BUILD), "celery": service_of("celery")}
     project = project_of(*(known[name] for name in names))
     pull, build = plan_images(project, {}, ImageChoice())
@@ -90,13 +90,13 @@ def test_what_one_service_builds_isnt_missing_for_another(names: tuple[str, str]
     assert not pull.optional
 
 
-def test_an_image_is_built_for_others_by_a_service_without_containers() -> None:
+def test_an_image_is_built_for_others_by_a_service_without_containers():
     base = service_of("base", build=BUILD, scale=0)
     assert plan_images(project_of(base), {}, ImageChoice())
     assert plan_images(project_of(service_of("one", scale=0)), {}, ImageChoice()) == []
 
 
-def test_images_that_are_mounted_are_pulled() -> None:
+def test_images_that_are_mounted_are_pulled():
     mount = VolumeMount(type="image", source="assets", target="/x")
     project = project_of(service_of("web", volumes=(mount,)))
     assert [a.id for a in plan_images(project, HERE, ImageChoice())] == ["pull image assets"]

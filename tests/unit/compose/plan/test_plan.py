@@ -75,7 +75,7 @@ def reason(plan: ProjectPlan, kind: ActionKind) -> str:
     return next(action.reason for action in plan.actions if action.kind is kind)
 
 
-def test_everything_is_created_before_anything_starts() -> None:
+def test_everything_is_created_before_anything_starts():
     web = service_of("web", depends_on={"db": DependsOn(condition="service_started")})
     plan = plan_up(project_of(web, service_of("db")), ObservedProject(), PlanOptions())
     assert steps(plan) == [
@@ -89,7 +89,7 @@ def test_everything_is_created_before_anything_starts() -> None:
     assert {"create container p-db-1", "start container p-db-1"} <= start.after
 
 
-def test_starts_wait_for_what_may_hold_their_ports() -> None:
+def test_starts_wait_for_what_may_hold_their_ports():
     old, new = service_of("old"), service_of("new")
     left = container_of(old)
     project = project_of(new, service_of("changed", command=["x"]))
@@ -103,14 +103,14 @@ def test_starts_wait_for_what_may_hold_their_ports() -> None:
         assert all(awaited in start.after for start in starts)
 
 
-def test_nothing_to_do_is_told_and_no_change() -> None:
+def test_nothing_to_do_is_told_and_no_change():
     web = service_of("web")
     plan = plan_up(project_of(web), observed_of(container_of(web)), PlanOptions())
     assert steps(plan) == [("keep", "p-web-1")]
     assert plan.changes == ()
 
 
-def test_a_stopped_container_is_started_as_it_is() -> None:
+def test_a_stopped_container_is_started_as_it_is():
     web = service_of("web")
     plan = plan_up(project_of(web), observed_of(container_of(web, state="exited")), PlanOptions())
     assert [kind for kind, _ in steps(plan)] == ["keep", "start"]
@@ -125,14 +125,14 @@ def test_a_stopped_container_is_started_as_it_is() -> None:
         ({"networks": frozenset({"elsewhere"})}, "it isn't on network default"),
     ],
 )
-def test_a_difference_recreates(change: dict[str, object], told: str) -> None:
+def test_a_difference_recreates(change, told):
     web = service_of("web")
     plan = plan_up(project_of(web), observed_of(container_of(web, **change)), PlanOptions())
     assert [kind for kind, _ in steps(plan)] == ["recreate", "start"]
     assert reason(plan, ActionKind.RECREATE) == told
 
 
-def test_a_volume_that_is_not_mounted_recreates() -> None:
+def test_a_volume_that_is_not_mounted_recreates():
     mount = VolumeMount(type="volume", source="v", target="/v")
     web = service_of("web", volumes=(mount,))
     project = project_of(web, volumes={"v": ComposeVolume(name="p_v")})
@@ -151,12 +151,10 @@ def test_a_container_is_replaced_when_an_image_that_it_mounts_was_built_anew():
 
     assert reason(plan("sha256:0"), ActionKind.RECREATE) == "image site, which it mounts, changed"
     assert steps(plan(OTHER)) == [("keep", "p-web-1")]
-    assert steps(plan("site")) == [
-        ("keep", "p-web-1")
-    ]  # made by a client that doesn't say which one it was
+    assert steps(plan("site")) == [("keep", "p-web-1")]  # its client didn't say which build
 
 
-def test_no_recreate_keeps_what_differs_and_force_replaces_what_does_not() -> None:
+def test_no_recreate_keeps_what_differs_and_force_replaces_what_does_not():
     web = service_of("web")
     other = observed_of(container_of(web, config_hash="other"))
     never = plan_up(project_of(web), other, PlanOptions(recreate=Recreate.NEVER))
@@ -166,7 +164,7 @@ def test_no_recreate_keeps_what_differs_and_force_replaces_what_does_not() -> No
     assert reason(forced, ActionKind.RECREATE) == "recreation is forced"
 
 
-def test_force_spares_dependencies_of_the_services_named() -> None:
+def test_force_spares_dependencies_of_the_services_named():
     db = service_of("db")
     web = service_of("web", depends_on={"db": DependsOn(condition="service_started")})
     options = PlanOptions(selected=frozenset({"web"}), recreate=Recreate.FORCE)
@@ -175,7 +173,7 @@ def test_force_spares_dependencies_of_the_services_named() -> None:
     assert ("recreate", "p-web-1") in steps(plan)
 
 
-def test_scaling_down_removes_outdated_and_high_numbers_first() -> None:
+def test_scaling_down_removes_outdated_and_high_numbers_first():
     web = service_of("web", scale=1)
     found = observed_of(
         container_of(web, 1, config_hash="old"), container_of(web, 2), container_of(web, 3)
@@ -184,13 +182,13 @@ def test_scaling_down_removes_outdated_and_high_numbers_first() -> None:
     assert steps(plan) == [("remove", "p-web-3"), ("remove", "p-web-1"), ("keep", "p-web-2")]
 
 
-def test_scaling_up_goes_on_after_the_highest_number() -> None:
+def test_scaling_up_goes_on_after_the_highest_number():
     web = service_of("web", scale=3)
     plan = plan_up(project_of(web), observed_of(container_of(web, 4)), PlanOptions(start=False))
     assert steps(plan) == [("keep", "p-web-4"), ("create", "p-web-5"), ("create", "p-web-6")]
 
 
-def test_a_container_name_allows_one_container() -> None:
+def test_a_container_name_allows_one_container():
     web = service_of("web", scale=2, container_name="only")
     with pytest.raises(
         FixedNameScaled, match='"web" service is using the custom container name "only"'
@@ -198,31 +196,21 @@ def test_a_container_name_allows_one_container() -> None:
         plan_up(project_of(web), observed_of(), PlanOptions())
 
 
-def test_sharing_a_namespace_with_a_replaced_container_recreates() -> None:
+def test_sharing_a_namespace_recreates_only_with_a_replaced_container():
     main = service_of("main")
     side = service_of("side", network_mode="service:main", networks={})
     known = resolve_references(side, {"main": [container_of(main).id]})
-    found = observed_of(
-        container_of(main, config_hash="old"),
-        container_of(side, config_hash=hash_resolved_service(known)),
-    )
-    plan = plan_up(project_of(main, side), found, PlanOptions(start=False))
+    beside = container_of(side, config_hash=hash_resolved_service(known))
+    project = project_of(main, side)
+    assert plan_up(project, observed_of(container_of(main), beside), PlanOptions()).changes == ()
+    found = observed_of(container_of(main, config_hash="old"), beside)
+    plan = plan_up(project, found, PlanOptions(start=False))
     side_action = next(action for action in plan.actions if action.key == "side")
     assert side_action.reason == "it shares with main, which is replaced"
     assert "recreate container p-main-1" in side_action.after
 
 
-def test_sharing_a_namespace_with_a_kept_container_keeps() -> None:
-    main = service_of("main")
-    side = service_of("side", network_mode="service:main", networks={})
-    known = resolve_references(side, {"main": [container_of(main).id]})
-    found = observed_of(
-        container_of(main), container_of(side, config_hash=hash_resolved_service(known))
-    )
-    assert plan_up(project_of(main, side), found, PlanOptions()).changes == ()
-
-
-def test_restart_true_stops_before_and_starts_after_the_replacement() -> None:
+def test_restart_true_stops_before_and_starts_after_the_replacement():
     db = service_of("db")
     how = DependsOn(condition="service_started", restart=True)
     web = service_of("web", depends_on={"db": how})
@@ -237,7 +225,7 @@ def test_restart_true_stops_before_and_starts_after_the_replacement() -> None:
     assert "stop container p-web-1" in plan.actions[1].after
 
 
-def test_orphans_are_told_of_or_removed() -> None:
+def test_orphans_are_told_of_or_removed():
     web, gone = service_of("web"), service_of("gone")
     found = observed_of(container_of(web), container_of(gone))
     left = plan_up(project_of(web), found, PlanOptions())
@@ -247,14 +235,14 @@ def test_orphans_are_told_of_or_removed() -> None:
     assert removed.orphans == ()
 
 
-def test_a_service_of_another_profile_is_no_orphan() -> None:
+def test_a_service_of_another_profile_is_no_orphan():
     web, hidden = service_of("web"), service_of("hidden")
     project = project_of(web, disabled_services={"hidden": hidden})
     plan = plan_up(project, observed_of(container_of(web), container_of(hidden)), PlanOptions())
     assert plan.orphans == ()
 
 
-def test_containers_stop_while_their_network_is_replaced() -> None:
+def test_containers_stop_while_their_network_is_replaced():
     web = service_of("web")
     side = service_of("side", network_mode="service:web", networks={})
     known = container_of(web)
@@ -274,7 +262,7 @@ def test_containers_stop_while_their_network_is_replaced() -> None:
     assert plan.actions[2].id in plan.actions[3].after
 
 
-def test_a_changed_volume_is_replaced_on_demand_only() -> None:
+def test_a_changed_volume_is_replaced_on_demand_only():
     mount = VolumeMount(type="volume", source="v", target="/v")
     web = service_of("web", volumes=(mount,))
     project = project_of(web, volumes={"v": ComposeVolume(name="p_v")})
@@ -288,7 +276,7 @@ def test_a_changed_volume_is_replaced_on_demand_only() -> None:
     assert ("recreate", "p_v") in steps(plan)
 
 
-def test_foreign_networks_are_used_with_a_warning_and_wrong_ones_refused() -> None:
+def test_foreign_networks_are_used_with_a_warning_and_wrong_ones_refused():
     web = service_of("web")
     foreign = ObservedNetwork(name="p_default", id="net-id", labels={})
     plan = plan_up(
@@ -300,34 +288,34 @@ def test_foreign_networks_are_used_with_a_warning_and_wrong_ones_refused() -> No
         plan_up(project_of(web), ObservedProject(networks={"p_default": wrong}), PlanOptions())
 
 
-def test_external_networks_must_exist() -> None:
+def test_external_networks_must_exist():
     network = ComposeNetwork(name="ext", external=True)
     project = project_of(service_of("web"), networks={"default": network})
     with pytest.raises(ExternalMissing, match="network ext declared as external, but could not be"):
         plan_up(project, ObservedProject(), PlanOptions())
 
 
-def test_a_replacement_broken_off_is_renamed() -> None:
+def test_a_replacement_broken_off_is_renamed():
     web = service_of("web")
     found = observed_of(container_of(web, name="0123456789ab_p-web-1"))
     plan = plan_up(project_of(web), found, PlanOptions())
     assert ("rename", "p-web-1") in steps(plan)
 
 
-def test_services_that_wait_for_each_other_are_refused() -> None:
+def test_services_that_wait_for_each_other_are_refused():
     one = service_of("one", depends_on={"two": DependsOn()})
     two = service_of("two", depends_on={"one": DependsOn()})
     with pytest.raises(DependencyCycle, match="one -> two -> one"):
         plan_up(project_of(one, two), observed_of(), PlanOptions())
 
 
-def test_untouched_services_only_get_their_networks() -> None:
+def test_untouched_services_only_get_their_networks():
     options = PlanOptions(untouched=frozenset({"web"}))
     plan = plan_up(project_of(service_of("web")), ObservedProject(), options)
     assert steps(plan) == [("create", "p_default")]
 
 
-def test_down_takes_containers_before_the_rest_and_leaves_orphans() -> None:
+def test_down_takes_containers_before_the_rest_and_leaves_orphans():
     web, gone = service_of("web"), service_of("gone")
     present = Present(
         containers=(container_of(web), container_of(gone)),
@@ -346,7 +334,7 @@ def test_down_takes_containers_before_the_rest_and_leaves_orphans() -> None:
     assert ("remove", "p-gone-1") in steps(every)
 
 
-def test_a_container_waits_for_the_name_of_one_that_goes() -> None:
+def test_a_container_waits_for_the_name_of_one_that_goes():
     new = service_of("new", container_name="box")
     gone = container_of(service_of("old"), name="box")
     plan = plan_up(project_of(new), observed_of(gone), PlanOptions(remove_orphans=True))
@@ -354,7 +342,7 @@ def test_a_container_waits_for_the_name_of_one_that_goes() -> None:
     assert "remove container box" in plan.actions[1].after
 
 
-def test_a_name_goes_over_from_one_service_to_another() -> None:
+def test_a_name_goes_over_from_one_service_to_another():
     before = [service_of("a", container_name="box"), service_of("b", container_name="old")]
     there = [container_of(s, name=s.container_name) for s in before]
     after = [service_of("a", container_name="new"), service_of("b", container_name="box")]

@@ -47,8 +47,7 @@ def test_a_repository_is_part_of_the_address():
 
 
 @pytest.mark.parametrize(
-    "text",
-    ["status", "status>a", "duration=5s", "duration>long", "startedAt>soon", "colour=red"],
+    "text", ["status", "status>a", "duration=5s", "duration>long", "startedAt>soon", "colour=red"]
 )
 def test_filters_that_mean_nothing_are_refused(text):
     with pytest.raises(Exit, match=r"^ERROR: \w+"):
