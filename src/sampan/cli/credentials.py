@@ -132,7 +132,7 @@ def _read_variable_auths(config: ConfigFile) -> dict[str, Auth]:
 
     try:
         return _parse_given(decode(config.auth_variable))
-    except (NotJson, LookupError, TypeError, AttributeError):  # whose texts may hold a password
+    except (NotJson, LookupError, TypeError, AttributeError):  # texts may show passwords
         config.auth_variable = ""  # said once
         sys.stderr.write(f"Failed to create credential store from DOCKER_AUTH_CONFIG: {_FORM}\n")
         return {}

@@ -139,7 +139,7 @@ ORDER = {
 }
 
 
-# What Docker's clients know of an image's Config. Engines add a container's members, always empty.
+# The members of an image's Config that Docker's clients know. Engines add more, always empty.
 IMAGE_CONFIG = (
     *("User", "ExposedPorts", "Env", "Entrypoint", "Cmd", "Volumes", "WorkingDir", "Labels"),
     *("StopSignal", "ArgsEscaped", "Healthcheck", "OnBuild", "Shell"),

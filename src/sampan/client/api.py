@@ -50,7 +50,7 @@ class Client:
     ) -> None:
         self.endpoint = endpoint
         self.version = version
-        self.engine = ""  # what the last answer said of the program that gave it
+        self.engine = ""  # the Server header of the last response
         self._prefix = endpoint.prefix + (f"/v{version}" if version else "")
         self._headers = {"Host": endpoint.http_host, "User-Agent": "Sampan-Client/0.1"}
         self._headers.update(headers or {})

@@ -275,7 +275,7 @@ def _convert(scope: Scope, value: Expression, kind: Expression) -> object:
     return convert(value(scope))
 
 
-# What gets its arguments as they are written, to evaluate them itself
+# These functions get their arguments unevaluated
 SPECIAL: dict[str, Callable[..., object]] = {
     "can": lambda scope, choice: _can_evaluate(lambda: choice(scope)),
     "convert": _convert,

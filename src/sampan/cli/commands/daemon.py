@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def run_daemon(_context: Context, _flags: Flags, words: list[str]) -> int:
-    # By name: the daemon is no library of the command line, only the process it turns into.
+    # Imported by name, because the command line may not depend on the daemon.
     module = __import__("sampan.daemon.main", fromlist=["entry"])
     return int(module.entry(words))
 

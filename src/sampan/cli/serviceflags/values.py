@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     Document = dict[str, Any]
 
 FILE_MODE = 0o444
-NOTE = "Note"  # of a port: the service's label that lists it; taken out before it is sent
+NOTE = "Note"  # a port's temporary member: the label that shall list the port
 KEEP_SOURCE = "org.sampan.keep-source"
 PROXY_PROTOCOL = "org.sampan.proxy-protocol"
 _FORM = "invalid field '{}' must be a key=value pair"

@@ -26,9 +26,9 @@ COMPLETED = "service_completed_successfully"
 RUNNING_OR_HEALTHY = "running_or_healthy"
 FIRST_PAUSE_S = 0.04
 LONGEST_PAUSE_S = 0.5
-SETTLE_S = 0.5  # what fails at once isn't taken for running
-TOLD_EXITS = 3  # then it is said
-EXITING_S = 60  # who goes on exiting after that isn't waited for
+SETTLE_S = 0.5  # a container that fails this early doesn't count as running
+TOLD_EXITS = 3  # so many exits are reported
+EXITING_S = 60  # a container that still exits after this time has failed
 LAST_LINES = ". Its last lines:"
 NAMES_ON = {HEALTHY: "Healthy", COMPLETED: "Exited", RUNNING_OR_HEALTHY: "Healthy"}
 

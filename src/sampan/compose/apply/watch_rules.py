@@ -23,7 +23,7 @@ SYNC, REBUILD, RESTART = "sync", "rebuild", "restart"
 SYNC_RESTART, SYNC_EXEC = "sync+restart", "sync+exec"
 SYNCS = frozenset({SYNC, SYNC_RESTART, SYNC_EXEC})
 ACTIONS = SYNCS | {REBUILD, RESTART}
-# what editors leave for a moment
+# Temporary files of editors
 EPHEMERAL = IgnoreRules(
     patterns=[
         "**/*~",

@@ -1,6 +1,6 @@
 """Short syntax -> long syntax, and the defaults that belong to it.
 
-After `canonical` every key of a tree has one form: ports, volumes, secrets, env files are lists of
+After `Canonical` every key of a tree has one form: ports, volumes, secrets, env files are lists of
 mappings, `depends_on` and `networks` mappings. `set_defaults` then adds what was left out where
 Docker Compose writes it. `lenient` leaves alone what can't be parsed: text that still contains
 variables.

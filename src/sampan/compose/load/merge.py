@@ -2,7 +2,7 @@
 
 Mappings merge key by key, lists append, scalars replace. Where a key has short and long syntax
 (`environment`, `networks`, `build` ...), both sides are brought into one form first. After a merge
-`unique` drops what a later entry of a list redefines: ports by address, volumes by target,
+list entries that later ones redefine are dropped: ports by address, volumes by target,
 variables by name.
 """
 

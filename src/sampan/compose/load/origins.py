@@ -10,7 +10,7 @@ class Notes:
     """The documents read so far and the warnings they gave rise to, each once, in order."""
 
     def __init__(self) -> None:
-        self.version = ""  # what the files' obsolete key says, for who still asks
+        self.version = ""  # the obsolete key `version`, which stacks still use
         self.contents: dict[tuple[str, str], str] = {}  # see TreeLoader._included
         self._documents: list[YamlDocument] = []
         self._warnings: dict[str, None] = {}

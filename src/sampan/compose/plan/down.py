@@ -117,7 +117,7 @@ def plan_down(project: Project | None, present: Present, options: DownOptions) -
         for container in chosen
     ]
     after = collect_ids(actions)
-    if chosen or not options.services:  # what other services still use stays by itself
+    if chosen or not options.services:  # the engine keeps objects that are in use
         actions += [_make_removal(Subject.NETWORK, name, after) for name in present.networks]
         if options.volumes:
             actions += [_make_removal(Subject.VOLUME, name, after) for name in present.volumes]

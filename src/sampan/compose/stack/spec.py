@@ -1,7 +1,7 @@
 """A project's services as services of a swarm: the documents that `stack deploy` sends. Pure.
 
 Names are PROJECT_KEY, and everything carries the label of its stack, by which it is found again.
-What a swarm can't do is refused with file and line (`refusal`) rather than left out in silence:
+What a swarm can't do is refused with file and line rather than left out in silence:
 a service that runs without what was asked for is worse than none. Keys that only matter elsewhere
 (`build` beside an image, `depends_on`, `expose`, `pull_policy`) are left out.
 """

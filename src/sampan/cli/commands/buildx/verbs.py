@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from sampan.cli.context import Context
     from sampan.cli.flags import Flags
 
-BUILDX_VERSION = "v0.29.1"  # whose commands and flags these are: scripts compare it
+BUILDX_VERSION = "v0.29.1"  # the release with these commands and flags; scripts compare it
 DRIVERS = ("docker", "docker-container")
 NO_EFFECT = ("buildkitd-config", "buildkitd-flags", "driver-opt", "node", "platform")
 ONE_NODE = ("append", "leave")

@@ -62,7 +62,7 @@ class ComposeContext:
                 working_directory=Path(current_directory()),
             )
         except SampanError:
-            return self.environment  # who needs the files is told when they are read
+            return self.environment  # the error is reported when the files are loaded
 
     def is_set(self, name: str) -> bool:
         """Return whether a COMPOSE_ variable is true."""

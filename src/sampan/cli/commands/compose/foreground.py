@@ -174,7 +174,7 @@ class Foreground:
         watcher.begin()
         return Thread(target=watcher.run_beside, daemon=True).start
 
-    # What happens meanwhile
+    # Events while it runs
 
     def _wait(self) -> None:
         """Handle events until no watched container runs, or an exit aborts the command."""
@@ -251,7 +251,7 @@ class Foreground:
         meant = self._names or self._project.services
         return [container for container in found if container.service in meant]
 
-    # Its end
+    # Stopping
 
     def _join(self) -> None:
         for reader in list(self._readers.values()):

@@ -127,7 +127,7 @@ def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str])
     containers = list_service_containers(context, names)
     project = load_known_project(context)
     if names:
-        select_services(project, names)  # which knows them all
+        select_services(project, names)  # raises for an unknown name
         if not flags.on("no-deps"):
             containers += _list_dependents(context, project, {each.service for each in containers})
     if context.dry_run:

@@ -66,7 +66,7 @@ def _explain_skip(context: ComposeContext, flags: Flags, service: ComposeService
     missing = (flags.text("policy") or service.pull_policy) in {"missing", "if_not_present"}
     moves = (
         get_image_tag(service.image) == "latest"
-    )  # what it names changes: it's renewed all the same
+    )  # this tag moves, so it is pulled even if present
     if missing and not moves and context.api.find_image(service.image):
         return "- Image is already present locally"
     return ""

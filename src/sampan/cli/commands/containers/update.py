@@ -25,7 +25,7 @@ NUMBERS = {
     "memory-reservation": "MemoryReservation",
     "memory-swap": "MemorySwap",
 }
-# What `update` can't change, with the values that mean "leave it".
+# The members that `update` can't change, with the values that mean "leave it".
 UNTOUCHED: dict[str, object] = {
     "CgroupParent": "",
     "BlkioWeightDevice": None,

@@ -60,7 +60,7 @@ def run_context_ls(context: Context, flags: Flags, _arguments: list[str]) -> int
         "Current": ("CURRENT", lambda row: row["Current"]),
         "Error": ("ERROR", lambda row: row["Error"]),
     }
-    if format_text in {"", "table"}:  # which alone marks the current one, and cuts errors
+    if format_text in {"", "table"}:  # only the table has the star and cut errors
         columns |= {"Name": ("NAME", _mark_current), "Error": ("ERROR", _shorten_error)}
     fields = ("Name", "Description", "DockerEndpoint", "Error")
     context.out(Listing("*formatter.clientContextContext", columns, fields).text(rows, format_text))

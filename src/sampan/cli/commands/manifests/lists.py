@@ -21,7 +21,7 @@ from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.manifest import Manifest
 from sampan.oci.reference import Reference
 
-# What Docker's client takes: the systems and processors of Go in its time.
+# The systems and architectures that Docker's client accepts.
 _PROCESSORS = {
     "darwin": "386 amd64 arm arm64",
     "dragonfly": "amd64",

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 CHANGES_STATUS = 2
 KEEP = "keep"
-ON_UPDATE = "org.sampan.on-update"  # what lets a secret or config have new content
+ON_UPDATE = "org.sampan.on-update"  # this label allows new content in a secret or config
 NEW = "it doesn't exist"
 SAME = "nothing changed"
 

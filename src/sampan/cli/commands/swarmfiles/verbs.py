@@ -46,7 +46,7 @@ def format_file(item: dict[str, Any], kind: str) -> str:
     import base64
 
     spec = item["Spec"]
-    is_secret = kind == "secret"  # whose columns Docker sets with spaces
+    is_secret = kind == "secret"  # Docker aligns secrets with spaces
     gap = " " * 14 if is_secret else "\t\t\t"
     text = f"ID:{gap}{item['ID']}\nName:{gap}{spec['Name']}\n"
     if labels := spec.get("Labels"):
