@@ -22,7 +22,7 @@ from sampan.wire.services import DriverConfig
 class DownMessage(
     msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="kind", tag=str.lower
 ):
-    """A message from the manager to the agent."""
+    """A message from the manager to the agent. Its `kind` on the wire follows the class's name."""
 
 
 class Hello(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -50,7 +50,7 @@ class Myself(DownMessage, frozen=True, kw_only=True):
     node: Node
 
 
-class ManagerAddresses(DownMessage, frozen=True, kw_only=True):
+class ManagerAddresses(DownMessage, frozen=True, kw_only=True, tag="managers"):
     """The addresses of all managers, as host:port."""
 
     addresses: tuple[str, ...]

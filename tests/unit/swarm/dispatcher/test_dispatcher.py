@@ -1,5 +1,6 @@
 import asyncio
 from contextlib import aclosing
+from typing import get_args
 
 import msgspec
 import pytest
@@ -15,6 +16,7 @@ from sampan.swarm.messages import (
     DOWN,
     Assigned,
     Barrier,
+    Down,
     Hello,
     LogLine,
     LogOptions,
@@ -104,6 +106,11 @@ async def test_a_node_hears_of_its_own_tasks_and_only_of_changes():
 def test_messages_survive_the_wire():
     message = Assigned(revision=3, complete=True, tasks=(task("t1", Env=["A=1"]),))
     assert DOWN.decode(msgspec.json.encode(message)) == message
+
+
+def test_messages_keep_the_kinds_that_released_nodes_know():
+    kinds = " ".join(each.__struct_config__.tag for each in get_args(Down))
+    assert kinds == "welcome myself managers assigned logswanted logsunwanted alive barrier goodbye"
 
 
 # --- reports --------------------------------------------------------------------------------------
