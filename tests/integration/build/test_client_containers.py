@@ -164,6 +164,7 @@ def test_a_killed_daemon_ends_them_at_its_next_start(own_engine):
     with suppress(SampanError):  # the connection has ended
         asyncio.run(main())
     own_engine.start()
+    own_engine.docker("images")  # answered once nothing of builds is left
     assert not processes(SLEEP)
     assert not list((own_engine.home / "exec" / "build" / "tasks").iterdir())
 
