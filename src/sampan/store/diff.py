@@ -1,6 +1,6 @@
 """Differences: what a layer directory changes against the layers below it.
 
-`changes` lists what `docker diff` shows. `write_layer` turns the directory of one snapshot back
+`changes` is for `docker diff`. `write_layer` turns the directory of one snapshot back
 into a layer archive, `write_tree` writes a whole (mounted) tree; how is in store/archive.py.
 """
 

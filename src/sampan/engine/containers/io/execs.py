@@ -308,7 +308,7 @@ def _choose_converter(*, terminal: bool, raw: bool) -> Callable[[bytes], bytes] 
     return unframed() if raw else framed
 
 
-async def _end_late(this: _Exec, starting: "asyncio.Task[Session | None]") -> None:
+async def _end_late(this: _Exec, starting: asyncio.Task[Session | None]) -> None:
     """Kill a probe that timed out before its process existed, once it does."""
     with suppress(SampanError):
         session = await starting

@@ -51,7 +51,7 @@ def etc_paths(container: Container, registry: ContainerRegistry, paths: Containe
 
 @dataclass(frozen=True, slots=True)
 class EtcFacts:
-    """`links` are (names, address) pairs; `embedded`: a user-defined network resolves names."""
+    """`links` are (names, address) pairs; with embedded, our name server is used."""
 
     addresses: Sequence[str] = ()
     links: Sequence[tuple[str, str]] = ()

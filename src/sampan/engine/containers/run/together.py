@@ -96,7 +96,7 @@ class _Run:
         creator: Creator,
         starter: Starter,
         wanted: Sequence[Wanted],
-        news: "asyncio.Queue[News | None]",
+        news: asyncio.Queue[News | None],
     ) -> None:
         self._creator = creator
         self._starter = starter
